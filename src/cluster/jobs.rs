@@ -11,9 +11,12 @@ use super::io::{
     Action, ExportCommand, ImportEvent, Order, PausedSlots, Progress, Stage, TargetMessage, all_of,
 };
 use super::topology::nodes_conf::ranges;
+use super::topology::writers::declare_writer;
 use super::topology::{ImportState, ImportStates};
 use crate::base::{ConfigEpoch, JobId, Millis, NodeId, Slot, SlotSet};
 use crate::shard::slots::{SlotLogId, TransferId};
+
+declare_writer!(Jobs);
 
 /// The interval at which the target sends ACK to sources and repeats its imports to replicas, which
 /// may have connected since.
@@ -174,7 +177,7 @@ impl Jobs {
         tracing::info!(job = %job.id, source = %job.source, target = %job.target,
             slots = job.slots.len(), "slot migration started");
         self.list.push_front(job);
-        cx.standing.given = self.given_slots();
+        cx.standing.set_given(self.given_slots(), KEY);
         cx.refresh_view();
     }
 
@@ -187,7 +190,7 @@ impl Jobs {
         }
         tracing::debug!(job = %id, from = job.stage.name(), to = stage.name(), "slot migration");
         (job.stage, job.since) = (stage, now);
-        cx.standing.given = self.given_slots();
+        cx.standing.set_given(self.given_slots(), KEY);
     }
 
     fn forget_old_jobs(&mut self, cx: &Context) {
@@ -367,7 +370,7 @@ impl Jobs {
 
     /// Asserts the invariants.
     pub(super) fn check(&self, cx: &Context) {
-        assert_eq!(cx.standing.given, self.given_slots(), "the standing has every grant");
+        assert_eq!(cx.standing.given(), self.given_slots(), "the standing has every grant");
     }
 }
 

@@ -101,17 +101,17 @@ fn first_release_nodes_conf_is_parsed() {
     let saved = saved.expect("a node");
     let slot = |number| Slot::new(number).expect("a slot");
     let table = saved.table;
-    let owner = |number| table.owner(slot(number)).map(|node| node.address.port);
+    let owner = |number| table.owner(slot(number)).map(|node| node.gossip.address.port);
     assert_eq!(
         [0, 5, 6, 5460, 5461, 16383].map(owner),
         [Some(42159), None, Some(42159), Some(42159), Some(54881), Some(33173)]
     );
     let target = table.owner_id(slot(5461)).expect("owned");
-    assert_eq!(table.migrating.get(&slot(100)), Some(&target));
-    assert_eq!(table.importing.get(&slot(7000)), Some(&target));
+    assert_eq!(table.open().migrating.get(&slot(100)), Some(&target));
+    assert_eq!(table.open().importing.get(&slot(7000)), Some(&target));
     assert_eq!(
-        table.replicas_of(target).map(|node| node.address.port).collect::<Vec<_>>(),
+        table.replicas_of(target).map(|node| node.gossip.address.port).collect::<Vec<_>>(),
         [51749]
     );
-    assert_eq!((table.me().address.port, saved.current_epoch.0), (42159, 3));
+    assert_eq!((table.me().gossip.address.port, saved.current_epoch.0), (42159, 3));
 }

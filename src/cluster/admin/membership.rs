@@ -59,7 +59,7 @@ pub fn set_config_epoch(cx: &mut Context, epoch: u64) -> Result<(), AdminError> 
         return Err(AdminError::EpochIsSet);
     }
     cx.defer_claims(false);
-    cx.table.me_mut().config_epoch = ConfigEpoch(epoch);
+    cx.table.raise_config_epoch(cx.my_id(), ConfigEpoch(epoch));
     let current = cx.current_epoch().max(Epoch(epoch));
     cx.raise_epoch(current);
     Ok(())

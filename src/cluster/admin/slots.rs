@@ -41,7 +41,7 @@ pub fn add_slots(cx: &mut Context, log: &mut ByLog, slots: &[Slot]) -> Result<()
     let me = cx.my_id();
     for slot in slots.iter() {
         cx.table.assign(slot, me);
-        cx.table.importing.remove(&slot);
+        open_slots::stop_importing(cx, slot);
     }
     slots_changed(cx, "added", &slots);
     Ok(())
@@ -84,8 +84,8 @@ pub fn take_lost_slots(
     cx.persisted.on_promoted(); // replication has the primary role already
     cx.take_overriding_epoch();
     let (me, shard) = (cx.my_id(), ReplId::random(&mut cx.rng));
-    cx.table.me_mut().shard = Some(shard);
-    cx.table.forget_open_slots();
+    cx.table.set_shard_id(me, shard);
+    open_slots::close_all(cx);
     slots.iter().for_each(|slot| cx.table.assign(slot, me));
     cx.refresh_state();
     Ok(())
@@ -113,8 +113,8 @@ pub fn set_slot(
     }
     let mut primary = None;
     match change {
-        Change::Migrate(target) => drop(cx.table.migrating.insert(slot, target)),
-        Change::Import(source) => drop(cx.table.importing.insert(slot, source)),
+        Change::Migrate(target) => open_slots::set_migrating(cx, slot, target),
+        Change::Import(source) => open_slots::set_importing(cx, slot, source),
         Change::Close => open_slots::close_slot(cx, slot),
         Change::Give(to) => primary = give_slot(cx, slot, to, caller).then_some(to),
     }
@@ -128,7 +128,7 @@ pub fn set_slot(
 /// source, then to the other nodes. Returns whether this node must become a replica of `to`.
 fn give_slot(cx: &mut Context, slot: Slot, to: NodeId, caller: AdminContext<'_>) -> bool {
     let me = cx.my_id();
-    let takes = to == me && cx.table.importing.contains_key(&slot);
+    let takes = to == me && cx.table.open().importing.contains_key(&slot);
     if takes {
         // Persist the claim even if the epoch needs no bump: the source is about to drop its
         // own claim permanently.
@@ -136,20 +136,20 @@ fn give_slot(cx: &mut Context, slot: Slot, to: NodeId, caller: AdminContext<'_>)
     }
     let was_mine = cx.table.owner_id(slot) == Some(me);
     let is_empty = caller.keys.count_in_slot(slot) == 0;
-    let migrating = cx.table.migrating.get(&slot).copied();
+    let migrating = cx.table.open().migrating.get(&slot).copied();
     cx.table.assign(slot, to);
     if was_mine && to != me {
         // The slot was empty when checked, but a concurrent command may have added a key since.
         cx.drop_keys([slot]);
     }
     if let Some(target) = migrating.filter(|_| !is_empty && to == me) {
-        cx.table.migrating.insert(slot, target); // still owned here, and not empty
+        open_slots::set_migrating(cx, slot, target); // still owned here, and not empty
     }
     let emptied = was_mine && to != me && cx.table.me().slot_count == 0;
     if takes {
         // The claim must beat the source's, and other nodes should see it before they redirect
         // more clients to the source.
-        cx.table.importing.remove(&slot);
+        open_slots::stop_importing(cx, slot);
         cx.bump_epoch();
     }
     emptied && cx.settings.allow_replica_migration

@@ -186,8 +186,9 @@ fn slots_are_opened_closed_and_given_away() {
     ];
     let mut machine = among_others();
     expect_replies(&mut machine, 5, &lines);
-    let open =
-        |machine: &Machine| (machine.table().migrating.len(), machine.table().importing.len());
+    let open = |machine: &Machine| {
+        (machine.table().open().migrating.len(), machine.table().open().importing.len())
+    };
     assert_eq!(open(&machine), (1, 1));
     let my_line = run_line(&mut machine, 5, "nodes").lines().next().map(str::to_owned);
     let expected = format!(

@@ -35,9 +35,9 @@ impl Context {
     pub fn take_epoch(&mut self, epoch: Epoch) {
         self.defer_claims(false);
         self.raise_epoch(epoch);
-        let me = self.table.me_mut();
+        let me = self.table.me();
         assert!(ConfigEpoch::from(epoch) >= me.config_epoch, "the config epoch never decreases");
-        me.config_epoch = epoch.into();
+        self.table.raise_config_epoch(me.id, epoch.into());
     }
 
     /// Gives this node the highest config epoch, without consensus. `None` if it already has it.
@@ -77,8 +77,7 @@ impl Context {
     /// CLUSTER RESET HARD: this node gets a new ID, and all its epochs are 0.
     pub fn reset_identity(&mut self) {
         (self.current_epoch, self.last_vote_epoch) = (Epoch(0), Epoch(0));
-        self.table.me_mut().config_epoch = ConfigEpoch(0);
-        self.table.rename(self.my_id(), NodeId::random(&mut self.rng));
+        self.table.reset_identity(NodeId::random(&mut self.rng));
         self.persisted.reset();
     }
 }

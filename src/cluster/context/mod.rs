@@ -103,8 +103,10 @@ impl Context {
     /// Asks the driver to replicate from the primary's current address.
     pub fn replicate_from(&mut self, primary: NodeId, old_data: OldData) {
         let Some(node) = self.table.get(primary) else { return };
-        let (ip, port) =
-            (node.address.ip.clone(), node.address.client_port(self.settings.tls_replication));
+        let (ip, port) = (
+            node.gossip.address.ip.clone(),
+            node.gossip.address.client_port(self.settings.tls_replication),
+        );
         self.outbox.push(Action::ReplicateFrom { node: primary, ip, port, old_data });
     }
 

@@ -152,7 +152,7 @@ impl Context {
             config_epoch: primary.config_epoch,
             slots: self.without_given(primary.slots.clone()),
             primary: me.primary,
-            flags: me.flags,
+            flags: me.flags(),
         }
     }
 

@@ -1,13 +1,13 @@
 //! This node's standing: the facts that its headers, claims and lease grants depend on.
 //!
 //! One component writes each field, and the others read it through the methods below. A frame
-//! therefore carries the current state, although gossip imports none of the writers. `tests/tidy`
-//! checks that no other module names a field.
+//! therefore carries the current state, although gossip imports none of the writers.
 
 use std::sync::Arc;
 
 use super::Context;
 use crate::base::{ConfigEpoch, NodeId, SlotSet};
+use crate::cluster::topology::writers::{Failover, Jobs, Key, Ownership, ShardBridge};
 use crate::cluster::topology::{State, Why};
 use crate::shard::slots::SlotState;
 use crate::shard::{self, HardState, LeaderEligibility, Output};
@@ -20,21 +20,21 @@ pub struct StepDown {
     pub are_writes_paused: bool,
 }
 
-/// The facts that components publish. Each comment names the writer.
+/// The facts that components publish.
 #[derive(Clone, Debug)]
 pub struct Standing {
-    /// The cluster state. Written by `failover::health`.
-    pub state: State,
-    /// On a primary: the manual failover in progress. Written by `failover::manual`.
-    pub step_down: Option<StepDown>,
-    /// `failover::lease`: this node has won an election that too few voters have confirmed yet.
-    pub is_unconfirmed: bool,
-    /// `jobs`: the slots of each unresolved grant, with this node's config epoch at the grant.
-    pub given: Vec<(ConfigEpoch, SlotSet)>,
-    /// `ownership::by_log`: the slot state at the end of this node's log.
-    pub slot_state: Option<Arc<SlotState>>,
-    /// `shard_bridge`: the member's latest output, without its messages.
-    pub member: Output,
+    /// The cluster state.
+    state: State,
+    /// On a primary: the manual failover in progress.
+    step_down: Option<StepDown>,
+    /// This node has won an election that too few voters have confirmed yet.
+    is_unconfirmed: bool,
+    /// The slots of each unresolved grant, with this node's config epoch at the grant.
+    given: Vec<(ConfigEpoch, SlotSet)>,
+    /// The slot state at the end of this node's log.
+    slot_state: Option<Arc<SlotState>>,
+    /// The member's latest output, without its messages.
+    member: Output,
 }
 
 impl Standing {
@@ -52,6 +52,40 @@ impl Standing {
             slot_state: None,
             member: Output { hard_state: hard_state.clone(), eligibility, ..Output::default() },
         }
+    }
+
+    pub fn set_state(&mut self, state: State, _: Key<Failover>) {
+        self.state = state;
+    }
+
+    pub fn step_down_mut(&mut self, _: Key<Failover>) -> &mut Option<StepDown> {
+        &mut self.step_down
+    }
+
+    pub fn set_unconfirmed(&mut self, is_unconfirmed: bool, _: Key<Failover>) {
+        self.is_unconfirmed = is_unconfirmed;
+    }
+
+    pub fn given(&self) -> &[(ConfigEpoch, SlotSet)] {
+        &self.given
+    }
+
+    pub fn set_given(&mut self, given: Vec<(ConfigEpoch, SlotSet)>, _: Key<Jobs>) {
+        self.given = given;
+    }
+
+    pub fn set_slot_state(&mut self, state: Option<Arc<SlotState>>, _: Key<Ownership>) {
+        self.slot_state = state;
+    }
+
+    pub fn member_mut(&mut self, _: Key<ShardBridge>) -> &mut Output {
+        &mut self.member
+    }
+
+    /// Acts as if the other nodes had answered.
+    #[cfg(test)]
+    pub fn assume_ok(&mut self) {
+        self.state = State::Ok;
     }
 }
 

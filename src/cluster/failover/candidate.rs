@@ -20,7 +20,7 @@ use super::shard_failover;
 use crate::base::{ConfigEpoch, Epoch, Millis, NodeId, Slot};
 use crate::cluster::context::Context;
 use crate::cluster::frame::{Body, Header, HeartbeatKind, MessageFlags, NodeFlags};
-use crate::cluster::gossip::{Bus, failure, send};
+use crate::cluster::gossip::{Bus, failure, lease_grant, send};
 use crate::cluster::shard_bridge::{self, Bridge};
 use crate::cluster::topology::Node;
 
@@ -163,7 +163,7 @@ impl Candidacy {
         let Some(node) = cx.table.get(primary) else { return };
         let mut probes = Vec::new();
         // Slots that the primary has stopped claiming may belong to a node with an older epoch.
-        let given_up = node.slots.intersection(&cx.table.not_claimed);
+        let given_up = node.slots.intersection(&cx.table.not_claimed());
         if !given_up.is_empty() {
             probes.push(Header {
                 slots: given_up,
@@ -217,7 +217,7 @@ impl Candidacy {
         };
         let me = cx.table.me();
         let is_better_sibling = header.primary == me.primary
-            && (header.offset, me.id) > (me.replication_offset, header.sender);
+            && (header.offset, me.id) > (me.gossip.replication_offset, header.sender);
         if is_better_sibling && self.failures > 0 && !attempt.voters.is_empty() {
             *until = attempt.asked + vote_validity(cx) + vote_validity(cx) + VOTE_VALIDITY_MIN;
         } else if header.current_epoch >= *epoch {
@@ -240,9 +240,7 @@ impl Candidacy {
         let Some(attempt) = self.attempts.get_mut(&epoch).filter(|_| counts) else {
             return false;
         };
-        if let Some(voter) = cx.table.get_mut(voter) {
-            voter.lease_granted_at = voter.lease_granted_at.max(attempt.asked);
-        }
+        lease_grant::record_received_grant(cx, voter, attempt.asked);
         attempt.voters.insert(voter);
         let votes = attempt.voters.len();
         let is_late = cx.now.since(attempt.asked) > validity;
@@ -252,8 +250,7 @@ impl Candidacy {
         {
             info!(%primary, epoch = epoch.0, votes, "failover election won");
             lease.await_confirmation(cx, primary);
-            let me = cx.table.me_mut();
-            me.config_epoch = me.config_epoch.max(epoch.into());
+            cx.table.raise_config_epoch(cx.my_id(), epoch.into());
             *self = Candidacy::default();
             return true;
         }
@@ -280,8 +277,8 @@ fn primary_to_replace(cx: &Context, bridge: &Bridge, manual: &ManualFailover) ->
         || manual.can_start()
         || bridge.is_abandoned_by(cx, primary);
     // A primary without slots may still hold keys of a slot that it is importing.
-    let is_granted = cx.table.arriving.values().any(|import| import.granted.is_some());
-    let has_data = primary.slot_count > 0 || is_granted || !cx.table.importing.is_empty();
+    let is_granted = cx.table.open().arriving.values().any(|import| import.granted.is_some());
+    let has_data = primary.slot_count > 0 || is_granted || !cx.table.open().importing.is_empty();
     let has_log = cx.shard_hard_state().requires_quorum;
     (wanted && !forbidden && (has_data || has_log)).then_some(primary.id)
 }
@@ -319,7 +316,7 @@ fn reaches_voters(cx: &Context) -> bool {
     let may_answer =
         |node: &Node| !node.has(NodeFlags::FAILING) || failure::has_announced_own_failure(cx, node);
     let mut voters = cx.table.iter().filter(|node| node.is_voter() && may_answer(node));
-    voters.all(|node| node.outbound.is_some())
+    voters.all(|node| node.gossip.outbound.is_some())
 }
 
 /// The primary's other replicas that are eligible for failover.
@@ -330,7 +327,7 @@ fn siblings(cx: &Context, primary: NodeId) -> impl Iterator<Item = &Node> {
 /// This replica's rank: the number of siblings with a higher offset, or the same offset and a
 /// lower ID.
 fn rank(cx: &Context, primary: NodeId) -> usize {
-    let rank_key = |node: &Node| (node.replication_offset, std::cmp::Reverse(node.id));
+    let rank_key = |node: &Node| (node.gossip.replication_offset, std::cmp::Reverse(node.id));
     let mine = rank_key(cx.table.me());
     siblings(cx, primary).filter(|node| rank_key(node) > mine).count()
 }
@@ -338,14 +335,14 @@ fn rank(cx: &Context, primary: NodeId) -> usize {
 /// Whether every sibling has reported its offset since the primary's stream stopped.
 fn knows_offsets(cx: &Context, primary: NodeId) -> bool {
     let ended = Millis(cx.now.0.saturating_sub(cx.dataset.age.0)) + OFFSETS_SETTLE;
-    siblings(cx, primary).all(|node| node.data_received >= ended)
+    siblings(cx, primary).all(|node| node.gossip.data_received >= ended)
 }
 
 /// The number of recently failed primaries that have a lower ID and an eligible replica.
 fn failed_shards_ahead(cx: &Context, primary: NodeId) -> usize {
     let timeout = cx.settings.twice_timeout();
     let is_recent =
-        |node: &Node| node.has(NodeFlags::PFAIL) || cx.now.since(node.failed_at) < timeout;
+        |node: &Node| node.has(NodeFlags::PFAIL) || cx.now.since(node.gossip.failed_at) < timeout;
     let has_failed = |node: &&Node| node.has(NodeFlags::FAILING) && is_recent(node);
     let before = cx.table.iter().take_while(|node| node.id < primary);
     let mut failed: BTreeSet<NodeId> =

@@ -190,12 +190,14 @@ pub fn observe(cx: &Context) -> Observation {
     let flagged = |flag: NodeFlags| cx.table.iter().filter(move |node| node.has(flag));
     let primaries = flagged(NodeFlags::PRIMARY).filter(|node| !node.has(NodeFlags::FAIL));
     let is_out = |node: &Node| node.has(NodeFlags::FAILING | NodeFlags::NOFAILOVER);
-    let able = cx.table.replicas_of(cx.my_id()).filter(|it| it.outbound.is_some() && !is_out(it));
+    let able =
+        cx.table.replicas_of(cx.my_id()).filter(|it| it.gossip.outbound.is_some() && !is_out(it));
     let (me, primary) = (cx.table.me(), cx.table.primary_of(cx.table.me()));
     let shard = cx.table.replicas_of(primary.id).chain([primary]);
-    let reached = shard.filter(|it| it.outbound.is_some() && !it.has(NodeFlags::FAILING)).count();
+    let reached =
+        shard.filter(|it| it.gossip.outbound.is_some() && !it.has(NodeFlags::FAILING)).count();
     Observation {
-        has_copy: me.is_replica() && me.replication_offset > 0 && primary.slot_count > 0,
+        has_copy: me.is_replica() && me.gossip.replication_offset > 0 && primary.slot_count > 0,
         completes_shard: reached <= cx.settings.replicas_to_ack as usize,
         successors: able.map(|node| node.id).collect(),
         unwilling: flagged(NodeFlags::NOFAILOVER).map(|node| node.id).collect(),

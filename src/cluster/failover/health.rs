@@ -7,6 +7,7 @@
 
 use tracing::info;
 
+use super::KEY;
 use super::empty_primary::TakeoverWait;
 use super::lease::Lease;
 use crate::base::{Millis, Slot};
@@ -36,9 +37,9 @@ impl Health {
     /// Recomputes the cluster state.
     pub fn update(&mut self, cx: &mut Context, lease: &Lease, wait: &TakeoverWait) {
         let state = self.judge_state(cx, lease, wait);
-        if state != cx.standing.state {
+        if state != cx.state() {
             info!(%state, epoch = cx.current_epoch().0, "cluster state changed");
-            cx.standing.state = state;
+            cx.standing.set_state(state, KEY);
             cx.refresh_view();
         }
     }
@@ -53,7 +54,7 @@ impl Health {
             return State::Down(Why::ShardVotes);
         }
         let before = [Why::Starting, Why::TakeoverWait].map(State::Down);
-        let starting = before.contains(&cx.standing.state);
+        let starting = before.contains(&cx.state());
         if is_primary && starting && cx.now.since(first) < START_DELAY {
             return State::Down(Why::Starting);
         }

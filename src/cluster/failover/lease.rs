@@ -21,9 +21,10 @@
 
 use tracing::{info, warn};
 
+use super::KEY;
 use crate::base::{Epoch, Millis, NodeId};
 use crate::cluster::context::Context;
-use crate::cluster::gossip::Bus;
+use crate::cluster::gossip::{Bus, lease_grant};
 use crate::cluster::settings::CRON_PERIOD;
 use crate::cluster::topology::{Node, UNANSWERED_MAX};
 
@@ -108,7 +109,7 @@ impl Lease {
     /// Records that this node has won the election to replace the primary `over`.
     pub(super) fn await_confirmation(&mut self, cx: &mut Context, over: NodeId) {
         self.unconfirmed = Some(UnconfirmedElection { over, claimed_at: None });
-        cx.standing.is_unconfirmed = true;
+        cx.standing.set_unconfirmed(true, KEY);
     }
 
     /// Starts the lease after this node has announced its takeover. The votes, if there were any,
@@ -128,10 +129,7 @@ impl Lease {
     /// once grant a lease to another node.
     pub fn end(&mut self, cx: &mut Context) {
         self.make_endless(cx);
-        for node in cx.table.iter_mut() {
-            node.lease_granted_at = Millis::ZERO;
-            node.unanswered.fill(Millis::ZERO);
-        }
+        lease_grant::forget_received_grants(cx);
     }
 
     /// Confirms the election once enough voters have answered the new claim, or the old
@@ -143,7 +141,8 @@ impl Lease {
         let wanted = grants_needed(cx).min(GRANTS_NEEDED_MAX);
         let has_yielded = cx.table.get(over).is_none_or(Node::is_replica);
         if has_yielded || wanted == 0 || lease_granted_at(cx, wanted) >= since {
-            (self.unconfirmed, cx.standing.is_unconfirmed) = (None, false);
+            self.unconfirmed = None;
+            cx.standing.set_unconfirmed(false, KEY);
         }
     }
 
@@ -197,10 +196,10 @@ impl Lease {
         let me = cx.my_id();
         let knows = |node: &&Node| (node.is_voter() && !node.is_me()) || node.primary == Some(me);
         let is_asked = |node: &Node| {
-            let is_enough = node.unanswered.len() == UNANSWERED_MAX;
+            let is_enough = node.gossip.unanswered.len() == UNANSWERED_MAX;
             is_enough
-                || node.lease_granted_at >= since
-                || node.unanswered.iter().any(|at| *at >= since)
+                || node.gossip.lease_granted_at >= since
+                || node.gossip.unanswered.iter().any(|at| *at >= since)
         };
         let nodes = cx.table.iter().filter(knows).filter(|node| !is_asked(node));
         for id in nodes.map(|node| node.id).collect::<Vec<NodeId>>() {
@@ -210,7 +209,7 @@ impl Lease {
 
     fn make_endless(&mut self, cx: &mut Context) {
         *self = Lease::endless();
-        cx.standing.is_unconfirmed = false;
+        cx.standing.set_unconfirmed(false, KEY);
     }
 
     /// Asserts the invariants.
@@ -233,7 +232,8 @@ fn other_voters(cx: &Context) -> impl Iterator<Item = &Node> {
 /// The latest time such that `wanted` other voters granted a lease for a request sent at or
 /// after it.
 fn lease_granted_at(cx: &Context, wanted: usize) -> Millis {
-    let mut times: Vec<Millis> = other_voters(cx).map(|node| node.lease_granted_at).collect();
+    let mut times: Vec<Millis> =
+        other_voters(cx).map(|node| node.gossip.lease_granted_at).collect();
     if times.len() < wanted {
         return Millis::ZERO;
     }
@@ -249,7 +249,7 @@ fn may_renew_expired(
     if lease_granted_at(cx, others) < expired.since {
         return false;
     }
-    let has_answered = |node: &Node| node.lease_granted_at >= expired.since;
+    let has_answered = |node: &Node| node.gossip.lease_granted_at >= expired.since;
     // Slots are given up without an election, so a majority that returns together may not know.
     let is_informed = match cx.settings.gives_up_lost && was_granted {
         true => other_voters(cx).all(has_answered),
@@ -264,7 +264,7 @@ fn may_renew_expired(
 /// Pings up to `wanted` voters. Regular pings may not renew the lease, since gossip replaces
 /// many of them.
 fn ping_for_grants(cx: &mut Context, bus: &mut Bus, wanted: usize) {
-    let is_free = |node: &&Node| node.outbound.is_some() && node.ping_sent.is_none();
+    let is_free = |node: &&Node| node.gossip.outbound.is_some() && node.gossip.ping_sent.is_none();
     let free: Vec<NodeId> = other_voters(cx).filter(is_free).map(|node| node.id).collect();
     let first = cx.rng.index(free.len().max(1));
     free.iter().cycle().skip(first).take(wanted.min(free.len())).for_each(|id| bus.ping(cx, *id));

@@ -6,10 +6,11 @@
 
 use tracing::{info, warn};
 
+use super::KEY;
 use crate::base::{Millis, NodeId};
 use crate::cluster::context::{Context, StepDown};
 use crate::cluster::frame::{Body, HeartbeatKind};
-use crate::cluster::gossip::Bus;
+use crate::cluster::gossip::{Bus, send};
 use crate::cluster::io::Action;
 use crate::cluster::link::LinkId;
 
@@ -40,7 +41,7 @@ impl ManualFailover {
     pub fn start(&mut self, cx: &mut Context, bus: &mut Bus, primary: NodeId, force: bool) {
         let end = cx.now + cx.settings.manual_failover_timeout;
         *self = ManualFailover { end: Some(end), can_start: force, ..ManualFailover::default() };
-        cx.standing.step_down = None;
+        *cx.standing.step_down_mut(KEY) = None;
         if force {
             warn!(primary = %primary, "forced failover started, without waiting for the primary");
         } else {
@@ -57,7 +58,8 @@ impl ManualFailover {
             asked_on: Some(link),
             ..ManualFailover::default()
         };
-        cx.standing.step_down = Some(StepDown { successor: sender, are_writes_paused: false });
+        *cx.standing.step_down_mut(KEY) =
+            Some(StepDown { successor: sender, are_writes_paused: false });
         info!(replica = %sender, "manual failover requested by replica: pausing writes");
         let until = cx.now + timeout + timeout;
         cx.emit(Action::PauseWrites { until });
@@ -66,8 +68,8 @@ impl ManualFailover {
     /// On the primary: writes are paused. The offset is final only now, so only now is it sent to
     /// the replica.
     pub fn on_writes_paused(&mut self, cx: &mut Context, bus: &mut Bus, offset: u64) {
-        cx.table.me_mut().replication_offset = offset;
-        let Some(step_down) = &mut cx.standing.step_down else { return };
+        send::set_own_offset(cx, offset);
+        let Some(step_down) = cx.standing.step_down_mut(KEY) else { return };
         step_down.are_writes_paused = true;
         info!(offset, "manual failover: writes paused");
         if let Some(link) = self.asked_on.take() {
@@ -94,7 +96,7 @@ impl ManualFailover {
             self.end(cx);
             return;
         }
-        let mine = cx.table.me().replication_offset;
+        let mine = cx.table.me().gossip.replication_offset;
         if self.target_offset.is_some_and(|target| mine >= target) {
             self.can_start = true;
         }
@@ -109,7 +111,7 @@ impl ManualFailover {
     /// Drops the failover. Returns whether the caller must resume writes.
     pub fn abandon(&mut self, cx: &mut Context) -> bool {
         *self = ManualFailover::default();
-        cx.standing.step_down.take().is_some()
+        cx.standing.step_down_mut(KEY).take().is_some()
     }
 
     /// Makes a forced failover a TAKEOVER.

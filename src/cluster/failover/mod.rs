@@ -19,3 +19,6 @@ pub use self::health::Health;
 pub use self::lease::Lease;
 pub use self::manual::ManualFailover;
 pub use self::shard_failover::ShardFailover;
+use super::topology::writers::declare_writer;
+
+declare_writer!(Failover);

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use tracing::info;
 
+use super::KEY;
 use crate::base::{Millis, NodeId};
 use crate::cluster::context::Context;
 use crate::cluster::frame::NodeFlags;
@@ -51,10 +52,13 @@ fn track_orphans(cx: &mut Context, working: &BTreeMap<NodeId, usize>) -> Vec<(No
             && !working.contains_key(&node.id)
     };
     let now = cx.now;
-    for node in cx.table.iter_mut() {
-        node.orphaned_since = is_orphan(node).then(|| node.orphaned_since.unwrap_or(now));
+    let since = |node: &Node| is_orphan(node).then(|| node.failover.orphaned_since.unwrap_or(now));
+    let changed = cx.table.iter().filter(|node| since(node) != node.failover.orphaned_since);
+    let changed: Vec<_> = changed.map(|node| (node.id, since(node))).collect();
+    for (id, since) in changed {
+        cx.table.failover_mut(id, KEY).expect("a known node").orphaned_since = since;
     }
-    cx.table.iter().filter_map(|node| Some((node.id, node.orphaned_since?))).collect()
+    cx.table.iter().filter_map(|node| Some((node.id, node.failover.orphaned_since?))).collect()
 }
 
 /// The number of replicas not marked FAIL, for each primary that has any.

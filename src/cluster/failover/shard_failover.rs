@@ -81,7 +81,7 @@ fn failing_primary(cx: &Context) -> Option<NodeId> {
 }
 
 fn is_primary_late(cx: &Context) -> bool {
-    let pinged = watched_primary(cx).and_then(|primary| primary.ping_sent);
+    let pinged = watched_primary(cx).and_then(|primary| primary.gossip.ping_sent);
     pinged.is_some_and(|at| cx.now.since(at) > cx.settings.half_timeout())
 }
 
@@ -89,14 +89,16 @@ fn obstacle(cx: &Context) -> Option<Obstacle> {
     if cx.is_guarantee_off() || !cx.shard_hard_state().requires_quorum {
         return Some(Obstacle::NoGuarantee);
     }
-    let is_unprotected = |it: &&Node| it.has_sent_heartbeat && !it.has(NodeFlags::SHARD_MESSAGES);
+    let is_unprotected =
+        |it: &&Node| it.gossip.has_sent_heartbeat && !it.has(NodeFlags::SHARD_MESSAGES);
     if let Some(node) = cx.table.iter().find(is_unprotected) {
         return Some(Obstacle::UnprotectedNode(node.id));
     }
     // Judge by recent frames, not by PFAIL: an isolated replica may mark its primary as PFAIL
     // before it marks the other members.
-    let is_reached =
-        |it: &&Node| it.is_me() || cx.now.since(it.data_received) <= cx.settings.half_timeout();
+    let is_reached = |it: &&Node| {
+        it.is_me() || cx.now.since(it.gossip.data_received) <= cx.settings.half_timeout()
+    };
     let reached = members(cx).filter_map(|id| cx.table.get(id)).filter(is_reached).count();
     (2 * reached <= members(cx).count()).then_some(Obstacle::Isolated)
 }
@@ -108,7 +110,9 @@ fn members(cx: &Context) -> impl Iterator<Item = NodeId> {
 /// Pings the members often enough that those which answer count as reached.
 fn ping_members(cx: &mut Context, bus: &mut Bus) {
     let interval = Millis(cx.settings.half_timeout().0 / 4);
-    let is_due = |it: &Node| it.ping_sent.is_none() && cx.now.since(it.data_received) > interval;
+    let is_due = |it: &Node| {
+        it.gossip.ping_sent.is_none() && cx.now.since(it.gossip.data_received) > interval
+    };
     let due: Vec<NodeId> = members(cx).filter(|id| cx.table.get(*id).is_some_and(is_due)).collect();
     due.into_iter().for_each(|id| bus.ping(cx, id));
 }

@@ -7,6 +7,7 @@
 
 use tracing::{debug, info};
 
+use super::KEY;
 use super::empty_primary::TakeoverWait;
 use super::lease::Lease;
 use crate::base::{ConfigEpoch, NodeId};
@@ -98,17 +99,17 @@ pub fn check_vote_request(
     }
     let timeout = cx.settings.twice_timeout();
     // A primary that has been elected again since that vote has superseded the sibling's claim.
-    let has_rival = primary.voted_for.is_some_and(|(sibling, epoch)| {
+    let has_rival = primary.failover.voted_for.is_some_and(|(sibling, epoch)| {
         sibling != candidate && primary.config_epoch <= ConfigEpoch::from(epoch)
     });
-    if has_rival && primary.voted_at.is_some_and(|at| cx.now.since(at) < timeout) {
+    if has_rival && primary.failover.voted_at.is_some_and(|at| cx.now.since(at) < timeout) {
         return Err(Refusal::VotedForSibling);
     }
     // This node's own claim to a slot that it has released may be the outdated one.
     let released = cx.slot_state().map(|state| state.released()).unwrap_or_default();
     let outdated = header.slots.without(&released).iter().any(|slot| {
         let owner = cx.table.owner(slot);
-        !cx.table.not_claimed.contains(slot)
+        !cx.table.not_claimed().contains(slot)
             && owner.is_some_and(|owner| owner.config_epoch > header.config_epoch)
     });
     if outdated { Err(Refusal::ClaimsOutdated) } else { Ok(primary.id) }
@@ -117,8 +118,9 @@ pub fn check_vote_request(
 fn grant(cx: &mut Context, bus: &mut Bus, candidate: NodeId, primary: NodeId) {
     let epoch = cx.record_vote();
     let now = cx.now;
-    if let Some(primary) = cx.table.get_mut(primary) {
-        (primary.voted_at, primary.voted_for) = (Some(now), Some((candidate, epoch)));
+    if let Some(primary) = cx.table.failover_mut(primary, KEY) {
+        primary.voted_at = Some(now);
+        primary.voted_for = Some((candidate, epoch));
     }
     lease_grant::grant_lease(cx, primary, candidate);
     let addr = cx.table.addr(candidate);

@@ -6,7 +6,7 @@
 
 use tracing::{debug, info};
 
-use super::{AddressProbe, Bus};
+use super::{AddressProbe, Bus, KEY};
 use crate::base::NodeId;
 use crate::cluster::context::Context;
 use crate::cluster::frame::{Header, HeartbeatKind, NodeFlags};
@@ -24,7 +24,7 @@ impl Bus {
     /// nodes.
     pub fn announce(&mut self, cx: &mut Context) {
         let settings = &cx.settings;
-        let mut address = cx.table.me().address.clone();
+        let mut address = cx.table.me().gossip.address.clone();
         if !settings.announce_ip.is_empty() {
             address.ip.clone_from(&settings.announce_ip);
         }
@@ -32,7 +32,7 @@ impl Bus {
         address.port = public(settings.announce_port, settings.port);
         address.tls_port = public(settings.announce_tls_port, settings.tls_port);
         address.bus_port = public(settings.announce_bus_port, settings.bus_port);
-        let me = cx.table.me_mut();
+        let me = cx.table.own_gossip_mut(KEY);
         let announced = std::mem::replace(&mut me.announcement, settings.announcement.clone());
         let before = (me.address.clone(), me.hostname.clone(), me.nodename.clone(), me.flags);
         me.flags.set(NodeFlags::NOFAILOVER, settings.replica_no_failover);
@@ -69,11 +69,11 @@ impl Bus {
             return;
         }
         let Some(link) = self.links.get(&link) else { return };
-        let (ip, known) = (&link.local_ip, &cx.table.me().address.ip);
+        let (ip, known) = (&link.local_ip, &cx.table.me().gossip.address.ip);
         if ip.is_empty() || ip == known || link.direction == Direction::Outbound {
             return;
         }
-        let members = cx.table.iter().filter_map(|node| self.links.get(&node.inbound?));
+        let members = cx.table.iter().filter_map(|node| self.links.get(&node.gossip.inbound?));
         let is_reached = members.into_iter().any(|link| link.local_ip == *known);
         let is_better = is_loopback(known) && !is_loopback(ip);
         let is_worse = !is_loopback(known) && is_loopback(ip);
@@ -83,7 +83,7 @@ impl Bus {
         if is_wanted || (from_member && (!is_reached || is_better)) {
             let ip = ip.clone();
             info!(ip, "own IP address updated");
-            cx.table.me_mut().address.ip = ip;
+            cx.table.own_gossip_mut(KEY).address.ip = ip;
             cx.save();
         }
     }
@@ -93,17 +93,21 @@ impl Bus {
         let sender = header.sender;
         let Some(address) = self.address_of(link, header) else { return };
         let Some(node) = cx.table.get(sender) else { return };
-        if node.is_handshake() || node.outbound == Some(link) || address == node.address {
+        if node.is_handshake()
+            || node.gossip.outbound == Some(link)
+            || address == node.gossip.address
+        {
             return;
         }
         let is_announced = !header.ip.is_empty();
-        if is_announced || node.has(NodeFlags::NOADDR) || node.address.is_same_bus(&address) {
+        if is_announced || node.has(NodeFlags::NOADDR) || node.gossip.address.is_same_bus(&address)
+        {
             self.move_node(cx, sender, address);
         } else {
             // The node still answers at the known IP, so new client ports apply there.
-            let answers = node.outbound.is_some() && !node.has(NodeFlags::FAILING);
-            if answers && node.address.bus_port == address.bus_port {
-                let ip = node.address.ip.clone();
+            let answers = node.gossip.outbound.is_some() && !node.has(NodeFlags::FAILING);
+            if answers && node.gossip.address.bus_port == address.bus_port {
+                let ip = node.gossip.address.ip.clone();
                 store_address(cx, sender, Address { ip, ..address.clone() });
             }
             self.probe_address(cx, sender, address);
@@ -113,7 +117,7 @@ impl Bus {
     /// Stores a node's new address. If its bus address changed, the cron reconnects.
     pub(super) fn move_node(&mut self, cx: &mut Context, id: NodeId, address: Address) {
         let Some(node) = cx.table.get(id) else { return };
-        if !node.address.is_same_bus(&address) {
+        if !node.gossip.address.is_same_bus(&address) {
             self.close_outbound(cx, id);
         }
         store_address(cx, id, address);
@@ -122,8 +126,8 @@ impl Bus {
     /// Starts a probe for a node at an address that may be its new one.
     pub(super) fn probe_address(&mut self, cx: &mut Context, id: NodeId, address: Address) {
         let is_taken = cx.table.iter().any(|node| {
-            let answers = node.outbound.is_some() && !node.has(NodeFlags::FAILING);
-            node.id != id && (node.is_me() || answers) && node.address.is_same_bus(&address)
+            let answers = node.gossip.outbound.is_some() && !node.has(NodeFlags::FAILING);
+            node.id != id && (node.is_me() || answers) && node.gossip.address.is_same_bus(&address)
         });
         if is_taken || self.probes.values().any(|probe| probe.node == id) {
             return;
@@ -163,7 +167,7 @@ impl Bus {
             return Some(false);
         };
         self.close_outbound(cx, id);
-        let node = cx.table.get_mut(id)?;
+        let node = cx.table.gossip_mut(id, KEY)?;
         node.outbound = Some(link);
         if let Some(link) = self.links.get_mut(&link) {
             link.node = Some(id);
@@ -176,11 +180,18 @@ impl Bus {
     /// them, and only the hostnames still work.
     pub fn probe_hostnames(&mut self, cx: &mut Context) {
         let is_lost = |node: &&Node| {
-            node.outbound.is_none() && node.has(NodeFlags::FAILING) && !node.hostname.is_empty()
+            node.gossip.outbound.is_none()
+                && node.has(NodeFlags::FAILING)
+                && !node.gossip.hostname.is_empty()
         };
         let lost = cx.table.iter().filter(is_lost);
         let lost: Vec<(NodeId, Address)> = lost
-            .map(|node| (node.id, Address { ip: node.hostname.clone(), ..node.address.clone() }))
+            .map(|node| {
+                (
+                    node.id,
+                    Address { ip: node.gossip.hostname.clone(), ..node.gossip.address.clone() },
+                )
+            })
             .filter(|(_, address)| address.bus_port != 0)
             .collect();
         lost.into_iter().for_each(|(id, address)| self.probe_address(cx, id, address));
@@ -188,7 +199,7 @@ impl Bus {
 }
 
 fn store_address(cx: &mut Context, id: NodeId, address: Address) {
-    let Some(node) = cx.table.get_mut(id) else { return };
+    let Some(node) = cx.table.gossip_mut(id, KEY) else { return };
     if node.address == address {
         return;
     }

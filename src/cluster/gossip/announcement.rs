@@ -4,7 +4,7 @@
 //! Redis would replace by the address. A node therefore withholds its announcement from a peer
 //! until that peer has sent its shard ID without such a secret, and says so in the header.
 
-use super::Bus;
+use super::{Bus, KEY};
 use crate::base::NodeId;
 use crate::cluster::context::Context;
 use crate::cluster::frame::{Extension, Header, HeartbeatKind, MessageFlags};
@@ -21,8 +21,8 @@ pub(super) fn add_announcement(
     header: &mut Header,
     extensions: &mut Vec<Extension>,
 ) {
-    let announcement = &cx.table.me().announcement;
-    if peer.and_then(|id| cx.table.get(id)).is_some_and(|node| node.reads_announcements) {
+    let announcement = &cx.table.me().gossip.announcement;
+    if peer.and_then(|id| cx.table.get(id)).is_some_and(|node| node.gossip.reads_announcements) {
         extensions.extend(announcement.extensions());
     } else if !announcement.is_empty() || matches!(extensions[..], [Extension::Hostname(_)]) {
         header.message_flags |= MessageFlags::ANNOUNCEMENT_WITHHELD;
@@ -32,13 +32,13 @@ pub(super) fn add_announcement(
 /// Learns from a heartbeat whether its sender reads announcements, and if that is new, sends it
 /// this node's announcement.
 pub fn classify_peer(cx: &mut Context, bus: &mut Bus, sender: NodeId, extensions: &[Extension]) {
-    let Some(node) = cx.table.get_mut(sender).filter(|_| has_shard_id(extensions)) else {
+    let Some(node) = cx.table.gossip_mut(sender, KEY).filter(|_| has_shard_id(extensions)) else {
         return;
     };
     let reads = !extensions.contains(&Extension::RedisSecret);
     let did_read = std::mem::replace(&mut node.reads_announcements, reads);
     if let Some(link) = node.outbound.filter(|_| reads && !did_read)
-        && !cx.table.me().announcement.is_empty()
+        && !cx.table.me().gossip.announcement.is_empty()
     {
         bus.send_heartbeat(cx, link, HeartbeatKind::Pong);
     }
@@ -51,7 +51,7 @@ pub fn read_announcement(cx: &mut Context, header: &Header, extensions: &[Extens
     let flags = header.message_flags;
     let is_left_out = flags.contains(MessageFlags::ANNOUNCEMENT_WITHHELD)
         || (flags.contains(MessageFlags::EXT_DATA) && !has_shard_id(extensions));
-    let Some(node) = cx.table.get_mut(header.sender) else { return };
+    let Some(node) = cx.table.gossip_mut(header.sender, KEY) else { return };
     if node.announcement != announcement && !(announcement.is_empty() && is_left_out) {
         node.announcement = announcement;
         cx.save();

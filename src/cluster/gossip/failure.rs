@@ -6,7 +6,7 @@
 
 use tracing::{debug, info, warn};
 
-use super::Bus;
+use super::{Bus, KEY};
 use crate::base::{Millis, NodeId};
 use crate::cluster::context::Context;
 use crate::cluster::frame::{Body, NodeFlags};
@@ -20,7 +20,7 @@ impl Bus {
             return;
         }
         let mine = usize::from(cx.table.me().is_voter());
-        if node.failure_reports.len() + mine < majority {
+        if node.gossip.failure_reports.len() + mine < majority {
             return; // the common case, which needs no scan for expired reports
         }
         let reports = live_reports(cx, id) + mine;
@@ -68,7 +68,7 @@ pub fn discount_pause(cx: &mut Context, now: Millis) {
         return;
     }
     debug!(missed_ms = missed.0, "process was paused or clock jumped forward");
-    for node in cx.table.iter_mut() {
+    for node in cx.table.all_gossip_mut(KEY) {
         for time in [Some(&mut node.data_received), node.ping_sent.as_mut()] {
             time.into_iter().for_each(|time| *time = (*time + missed).min(now));
         }
@@ -77,7 +77,7 @@ pub fn discount_pause(cx: &mut Context, now: Millis) {
 
 pub(super) fn report_failure(cx: &mut Context, id: NodeId, reporter: NodeId) {
     let now = cx.now;
-    if let Some(node) = cx.table.get_mut(id) {
+    if let Some(node) = cx.table.gossip_mut(id, KEY) {
         node.failure_reports.insert(reporter, now);
     }
 }
@@ -85,7 +85,7 @@ pub(super) fn report_failure(cx: &mut Context, id: NodeId, reporter: NodeId) {
 /// Drops a node's expired failure reports and counts the rest.
 pub fn live_reports(cx: &mut Context, id: NodeId) -> usize {
     let (now, validity) = (cx.now, cx.settings.twice_timeout());
-    let Some(node) = cx.table.get_mut(id) else { return 0 };
+    let Some(node) = cx.table.gossip_mut(id, KEY) else { return 0 };
     node.drop_old_reports(now, validity);
     node.failure_reports.len()
 }
@@ -93,14 +93,14 @@ pub fn live_reports(cx: &mut Context, id: NodeId) -> usize {
 /// Handles a FAIL message from `sender` about the node `id`.
 pub fn on_fail_message(cx: &mut Context, sender: NodeId, id: NodeId) {
     let now = cx.now;
-    let Some(node) = cx.table.get_mut(id) else { return };
-    if sender == id {
+    if let Some(node) = cx.table.gossip_mut(id, KEY).filter(|_| sender == id) {
         node.own_fail_at = Some(now);
     }
+    let Some(node) = cx.table.get(id) else { return };
     if node.is_me() || node.has(NodeFlags::FAIL) || node.is_handshake() {
         return;
     }
-    if sender != id && cx.table.get(id).is_some_and(|node| is_healthy(cx, node)) {
+    if sender != id && is_healthy(cx, node) {
         debug!(node = %id, by = %sender, "ignoring FAIL message about a reachable node");
         return;
     }
@@ -120,7 +120,7 @@ pub fn fail_without_quorum(cx: &mut Context, id: NodeId) {
 
 fn mark_failed(cx: &mut Context, id: NodeId) {
     let now = cx.now;
-    let Some(node) = cx.table.get_mut(id) else { return };
+    let Some(node) = cx.table.gossip_mut(id, KEY) else { return };
     node.flags -= NodeFlags::PFAIL;
     node.flags |= NodeFlags::FAIL;
     node.failed_at = now;
@@ -135,17 +135,26 @@ pub(super) fn clear_failure(cx: &mut Context, id: NodeId) {
     let Some(node) = cx.table.get(id) else { return };
     // If this node has not voted for a replica since the failure, it will not do so while it
     // answers the primary's pings, unless the primary has no data and asks to be replaced.
-    let has_voted = node.voted_at.is_some_and(|at| at >= node.failed_at);
+    let has_voted = node.failover.voted_at.is_some_and(|at| at >= node.gossip.failed_at);
     let may_be_replaced = has_voted || has_announced_own_failure(cx, node);
-    if may_be_replaced && node.is_voter() && now.since(node.failed_at) <= timeout {
+    if may_be_replaced && node.is_voter() && now.since(node.gossip.failed_at) <= timeout {
         return;
     }
-    let Some(node) = cx.table.get_mut(id) else { return };
+    let Some(node) = cx.table.gossip_mut(id, KEY) else { return };
     node.flags -= NodeFlags::FAIL;
     let addr = cx.table.addr(id);
     info!(node = %id, %addr, "clearing FAIL state: node is reachable again");
     cx.save();
     cx.refresh_state();
+}
+
+/// Clears FAIL on a primary that announced its own failure and has now been replaced. If the flag
+/// stayed until its next PONG and it were promoted before that, its slots would count as lost.
+pub fn clear_announced_failure(cx: &mut Context, id: NodeId) {
+    let Some(node) = cx.table.gossip_mut(id, KEY) else { return };
+    if node.own_fail_at.take().is_some() {
+        node.flags -= NodeFlags::FAIL;
+    }
 }
 
 /// Whether a primary should be replaced. A primary that resumes after a pause stays marked FAIL
@@ -156,11 +165,11 @@ pub fn needs_failover(cx: &Context, primary: &Node) -> bool {
 
 /// Whether a node reported cluster state ok within the last half of the node timeout.
 fn is_healthy(cx: &Context, node: &Node) -> bool {
-    node.healthy_at.is_some_and(|at| cx.now.since(at) < cx.settings.half_timeout())
+    node.gossip.healthy_at.is_some_and(|at| cx.now.since(at) < cx.settings.half_timeout())
 }
 
 /// Whether the primary recently announced its own FAIL, because it restarted without data.
 pub fn has_announced_own_failure(cx: &Context, primary: &Node) -> bool {
     let timeout = cx.settings.twice_timeout();
-    primary.own_fail_at.is_some_and(|at| cx.now.since(at) <= timeout)
+    primary.gossip.own_fail_at.is_some_and(|at| cx.now.since(at) <= timeout)
 }

@@ -5,7 +5,7 @@
 
 use tracing::{debug, info};
 
-use super::{Bus, Incoming, NODES_MAX};
+use super::{Bus, Incoming, KEY, NODES_MAX};
 use crate::base::NodeId;
 use crate::cluster::context::Context;
 use crate::cluster::frame::{Header, HeartbeatKind, NodeFlags};
@@ -38,7 +38,7 @@ impl Bus {
     /// unknown and never gossips about it.
     pub(super) fn meet_again(&mut self, cx: &mut Context, id: NodeId) {
         let (now, timeout) = (cx.now, cx.settings.handshake_timeout());
-        let Some(node) = cx.table.get_mut(id) else { return };
+        let Some(node) = cx.table.gossip_mut(id, KEY) else { return };
         let Some((link, at)) = node.outbound.zip(node.met_at) else { return };
         if node.inbound.is_none() && now.since(at) > timeout {
             info!(node = %id, "peer has not connected back: sending MEET again");
@@ -69,7 +69,7 @@ impl Bus {
         info!(node = %node_id, found = %header.sender, "address now belongs to a different node");
         let address = self.address_of(link_id, header);
         self.close_link(cx, link_id);
-        if let Some(node) = cx.table.get_mut(node_id) {
+        if let Some(node) = cx.table.gossip_mut(node_id, KEY) {
             node.flags |= NodeFlags::NOADDR;
             node.address = Address::default();
         }
@@ -106,12 +106,12 @@ impl Bus {
         if let Some(link) = self.links.get_mut(&link_id) {
             link.node = Some(header.sender);
         }
-        let Some(node) = cx.table.get_mut(header.sender) else { return PeerCheck::Stop };
+        let Some(node) = cx.table.gossip_mut(header.sender, KEY) else { return PeerCheck::Stop };
         node.data_received = cx.now;
-        node.met_at = node.has(NodeFlags::MEET).then_some(cx.now);
+        node.met_at = node.flags.contains(NodeFlags::MEET).then_some(cx.now);
         node.flags -= NodeFlags::HANDSHAKE | NodeFlags::MEET;
         // For a replica, `update_role` records the primary afterwards.
-        node.flags |= header.flags.role();
+        cx.table.set_first_role(header.sender, header.flags);
         cx.save();
         cx.refresh_state();
         PeerCheck::Joined
@@ -120,14 +120,19 @@ impl Bus {
 
 /// Starts a handshake with an address unless one is under way.
 pub fn start_handshake(cx: &mut Context, address: Address, flags: NodeFlags) {
-    let under_way = cx.table.iter().any(|it| it.is_handshake() && it.address.is_same_bus(&address));
+    let under_way =
+        cx.table.iter().any(|it| it.is_handshake() && it.gossip.address.is_same_bus(&address));
     if under_way || cx.table.node_count() >= NODES_MAX {
         return;
     }
     let id = NodeId::random(&mut cx.rng);
     let mut node = Node::new(id, NodeFlags::HANDSHAKE | flags, cx.now);
-    node.address = address;
-    debug!(ip = node.address.ip, bus_port = node.address.bus_port, "handshake started");
+    node.gossip.address = address;
+    debug!(
+        ip = node.gossip.address.ip,
+        bus_port = node.gossip.address.bus_port,
+        "handshake started"
+    );
     cx.table.insert(node);
     cx.refresh_view();
 }

@@ -24,7 +24,7 @@ pub(super) fn contacts_for(cx: &Context, peer: NodeId) -> Vec<&Node> {
         return Vec::new();
     }
     let is_reachable = |node: &&Node| {
-        node.outbound.is_some() && !node.has(NodeFlags::HANDSHAKE | NodeFlags::FAILING)
+        node.gossip.outbound.is_some() && !node.has(NodeFlags::HANDSHAKE | NodeFlags::FAILING)
     };
     let others = cx.table.iter().filter(is_reachable).filter(|node| node.id != peer);
     let (mut contacts, outside): (Vec<&Node>, Vec<&Node>) =
@@ -53,10 +53,10 @@ pub fn introduce_orphan(cx: &mut Context, bus: &mut Bus) {
         return;
     }
     let is_stranger = |node: &&Node| {
-        node.inbound.is_none() && !node.has(NodeFlags::HANDSHAKE | NodeFlags::FAILING)
+        node.gossip.inbound.is_none() && !node.has(NodeFlags::HANDSHAKE | NodeFlags::FAILING)
     };
     let strangers = cx.table.iter().filter(is_stranger);
-    let links: Vec<_> = strangers.filter_map(|it| Some((it.id, it.outbound?))).collect();
+    let links: Vec<_> = strangers.filter_map(|it| Some((it.id, it.gossip.outbound?))).collect();
     for (node, link) in links {
         info!(%node, "primary is failing and this peer has not connected: sending MEET");
         bus.send_heartbeat(cx, link, HeartbeatKind::Meet);

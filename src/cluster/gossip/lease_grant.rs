@@ -5,15 +5,16 @@
 //! such a node's pings, but adds a gossip entry that flags the receiver as FAIL. The receiver does
 //! not count that PONG as a grant.
 
+use super::KEY;
 use super::send::gossip_entry;
-use crate::base::NodeId;
+use crate::base::{Millis, NodeId};
 use crate::cluster::context::Context;
 use crate::cluster::frame::{GossipEntry, Header, NodeFlags};
 use crate::cluster::topology::{LeaseGrant, Node};
 
 /// Whether a node other than `claimant` holds an unexpired grant for the slots of `owner`.
 pub fn is_leased_to_other(cx: &Context, owner: &Node, claimant: NodeId) -> bool {
-    let other = owner.lease_grant.filter(|grant| grant.to != claimant);
+    let other = owner.gossip.lease_grant.filter(|grant| grant.to != claimant);
     other.is_some_and(|grant| cx.now.since(grant.at) < cx.settings.lease_duration())
 }
 
@@ -23,7 +24,7 @@ pub(super) fn grants_lease_to(cx: &Context, node: &Node) -> bool {
         return false;
     }
     let is_eligible = node.is_voter() && !is_leased_to_other(cx, node, node.id);
-    !node.claims_slots || (is_eligible && !cx.is_unconfirmed())
+    !node.gossip.claims_slots || (is_eligible && !cx.is_unconfirmed())
 }
 
 /// The gossip entry that denies a lease to an unknown sender whose slots have a newer owner. That
@@ -49,15 +50,15 @@ pub(super) fn record_pong_sent(cx: &mut Context, sender: Option<NodeId>) {
 
 pub fn grant_lease(cx: &mut Context, owner: NodeId, to: NodeId) {
     let at = cx.now;
-    if let Some(owner) = cx.table.get_mut(owner) {
+    if let Some(owner) = cx.table.gossip_mut(owner, KEY) {
         owner.lease_grant = Some(LeaseGrant { to, at });
     }
 }
 
 /// Moves the grant for the slots of `owner` to their new primary. The newer grant wins.
 pub fn transfer_lease_grant(cx: &mut Context, owner: NodeId, new_primary: NodeId) {
-    let lease_grant = cx.table.get(owner).and_then(|owner| owner.lease_grant);
-    if let Some(new_primary) = cx.table.get_mut(new_primary) {
+    let lease_grant = cx.table.get(owner).and_then(|owner| owner.gossip.lease_grant);
+    if let Some(new_primary) = cx.table.gossip_mut(new_primary, KEY) {
         let grants = new_primary.lease_grant.into_iter().chain(lease_grant);
         new_primary.lease_grant = grants.max_by_key(|grant| grant.at);
     }
@@ -65,8 +66,23 @@ pub fn transfer_lease_grant(cx: &mut Context, owner: NodeId, new_primary: NodeId
 
 /// Drops all grants to a primary that has become a replica and no longer relies on them.
 pub fn release_lease_grants(cx: &mut Context, to: NodeId) {
-    for node in cx.table.iter_mut() {
+    for node in cx.table.all_gossip_mut(KEY) {
         node.lease_grant.take_if(|lease_grant| lease_grant.to == to);
+    }
+}
+
+/// Records that `voter` has granted this node a lease, in answer to a request sent at `asked`.
+pub fn record_received_grant(cx: &mut Context, voter: NodeId, asked: Millis) {
+    if let Some(voter) = cx.table.gossip_mut(voter, KEY) {
+        voter.lease_granted_at = voter.lease_granted_at.max(asked);
+    }
+}
+
+/// Forgets the grants that this node has received, and those that unanswered pings would bring.
+pub fn forget_received_grants(cx: &mut Context) {
+    for node in cx.table.all_gossip_mut(KEY) {
+        node.lease_granted_at = Millis::ZERO;
+        node.unanswered.fill(Millis::ZERO);
     }
 }
 

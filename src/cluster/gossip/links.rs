@@ -3,7 +3,7 @@
 //! Each pair of nodes has two links. Each node opens one, sends its own frames on it, and receives
 //! the PONGs for its PINGs on it.
 
-use super::{Bus, BusLink};
+use super::{Bus, BusLink, KEY};
 use crate::base::NodeId;
 use crate::cluster::context::Context;
 use crate::cluster::frame::HeartbeatKind;
@@ -26,7 +26,7 @@ impl Bus {
             self.send_heartbeat(cx, link, HeartbeatKind::Ping); // the answer identifies the peer
             return None;
         }
-        let Some(node) = cx.table.get_mut(id) else {
+        let Some(node) = cx.table.gossip_mut(id, KEY) else {
             cx.emit(Action::CloseLink(link)); // the node was removed while connecting
             return None;
         };
@@ -53,13 +53,13 @@ impl Bus {
     /// so no frame is lost, and a failed attempt does not disconnect the node.
     pub fn reconnect(&mut self, cx: &mut Context, id: LinkId) {
         let Some(link) = self.links.get_mut(&id) else { return };
-        let Some(node) = link.node.and_then(|node| cx.table.get_mut(node)) else { return };
+        let Some(peer) = link.node else { return };
+        let Some(node) = cx.table.gossip_mut(peer, KEY) else { return };
         // A node in handshake changes its ID, so the result of the attempt would not find it.
         if node.outbound == Some(id) && !node.connecting && !node.is_handshake() {
             (link.is_outdated, node.connecting) = (true, true);
             let (ip, bus_port) = (node.address.ip.clone(), node.address.bus_port);
-            let node = node.id;
-            cx.emit(Action::Reconnect { node, ip, bus_port });
+            cx.emit(Action::Reconnect { node: peer, ip, bus_port });
         }
     }
 
@@ -86,7 +86,7 @@ impl Bus {
     pub fn forget_link(&mut self, cx: &mut Context, id: LinkId) {
         let Some(link) = self.links.remove(&id) else { return };
         self.probes.retain(|_, probe| probe.link != Some(id));
-        let Some(node) = link.node.and_then(|node| cx.table.get_mut(node)) else { return };
+        let Some(node) = link.node.and_then(|node| cx.table.gossip_mut(node, KEY)) else { return };
         if node.outbound == Some(id) {
             (node.outbound, node.reads_announcements) = (None, false);
             node.unanswered.clear();
@@ -103,7 +103,7 @@ impl Bus {
 
     /// Closes the link that this node opened, so that the cron opens a new one.
     pub(super) fn close_outbound(&mut self, cx: &mut Context, id: NodeId) {
-        if let Some(link) = cx.table.get(id).and_then(|node| node.outbound) {
+        if let Some(link) = cx.table.get(id).and_then(|node| node.gossip.outbound) {
             self.close_link(cx, link);
         }
     }
@@ -112,8 +112,11 @@ impl Bus {
     pub fn report_links(&self, cx: &Context) -> Value {
         let mut links = Vec::new();
         for node in cx.table.iter() {
-            links.extend(node.outbound.and_then(|link| self.link_value(link, "to", node.id)));
-            links.extend(node.inbound.and_then(|link| self.link_value(link, "from", node.id)));
+            links
+                .extend(node.gossip.outbound.and_then(|link| self.link_value(link, "to", node.id)));
+            links.extend(
+                node.gossip.inbound.and_then(|link| self.link_value(link, "from", node.id)),
+            );
         }
         Value::Array(links)
     }
@@ -134,7 +137,7 @@ impl Bus {
 
     pub fn connect_failed(&mut self, cx: &mut Context, id: NodeId) {
         self.probes.remove(&id);
-        if let Some(node) = cx.table.get_mut(id) {
+        if let Some(node) = cx.table.gossip_mut(id, KEY) {
             node.connecting = false;
         }
     }

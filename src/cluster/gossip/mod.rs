@@ -27,7 +27,10 @@ use super::frame::NodeFlags;
 use super::link::{Direction, LinkBuffers, LinkId};
 use super::topology::Node;
 use super::topology::report::{LinkCounts, Stats};
+use super::topology::writers::declare_writer;
 use crate::base::{Millis, NodeId};
+
+declare_writer!(Gossip);
 
 /// The maximum size of the node table. Gossip and MEET add no nodes beyond it.
 pub const NODES_MAX: usize = 4096;
@@ -90,7 +93,7 @@ impl Bus {
         if !node.is_handshake() {
             info!(node = %id, "node removed");
         }
-        for link in [node.outbound, node.inbound].into_iter().flatten() {
+        for link in [node.gossip.outbound, node.gossip.inbound].into_iter().flatten() {
             self.close_link(cx, link);
         }
         cx.table.remove(id);
@@ -158,7 +161,7 @@ impl Bus {
     pub fn check(&self, cx: &Context) {
         for node in cx.table.iter() {
             assert!(self.suspects || !node.has(NodeFlags::PFAIL), "{} is suspected", node.id);
-            let Some(link) = node.outbound else { continue };
+            let Some(link) = node.gossip.outbound else { continue };
             let link = self.links.get(&link).map(|link| (link.direction, link.node));
             assert_eq!(link, Some((Direction::Outbound, Some(node.id))));
         }
@@ -181,6 +184,6 @@ impl Bus {
 /// Whether a member of this node's shard is connected, while an autopilot runs. An autopilot
 /// forgets only lost nodes, so its request to forget this one comes from a deposed coordinator.
 fn is_live_member(cx: &Context, id: NodeId) -> bool {
-    let is_live = |node: &Node| node.outbound.is_some() && !node.has(NodeFlags::FAILING);
+    let is_live = |node: &Node| node.gossip.outbound.is_some() && !node.has(NodeFlags::FAILING);
     cx.settings.has_autopilot && cx.is_shard_member(id) && cx.table.get(id).is_some_and(is_live)
 }

@@ -2,7 +2,7 @@
 
 use tracing::{debug, info, warn};
 
-use super::Bus;
+use super::{Bus, KEY};
 use crate::base::{Millis, NodeId};
 use crate::cluster::context::Context;
 use crate::cluster::frame::{HeartbeatKind, NodeFlags};
@@ -15,7 +15,10 @@ const AHEAD_DRAWS: usize = 64;
 
 /// Whether this node has a link to `node` and no unanswered ping.
 fn can_be_pinged(node: &Node) -> bool {
-    !node.is_me() && !node.is_handshake() && node.outbound.is_some() && node.ping_sent.is_none()
+    !node.is_me()
+        && !node.is_handshake()
+        && node.gossip.outbound.is_some()
+        && node.gossip.ping_sent.is_none()
 }
 
 /// The IDs of the other nodes that match `needs`. In a large cluster few match, and these table
@@ -28,10 +31,10 @@ impl Bus {
     /// Expires handshakes, enforces the send buffer limit, connects.
     fn maintain_link(&mut self, cx: &mut Context, id: NodeId) {
         let (now, timeout) = (cx.now, cx.settings.handshake_timeout());
-        let Some(node) = cx.table.get_mut(id) else { return };
+        let Some(node) = cx.table.get(id) else { return };
         if node.has(NodeFlags::NOADDR) {
             // It cannot be pinged, so it times out like a node that does not answer.
-            node.ping_sent.get_or_insert(now);
+            cx.table.gossip_mut(id, KEY).expect("looked up above").ping_sent.get_or_insert(now);
             self.fail_displaced_primary(cx, id);
             return;
         }
@@ -41,7 +44,7 @@ impl Bus {
             return;
         }
         let limit = cx.settings.link_sendbuf_limit;
-        for link in [node.outbound, node.inbound].into_iter().flatten() {
+        for link in [node.gossip.outbound, node.gossip.inbound].into_iter().flatten() {
             let queued = self.links.get(&link).map_or(0, |link| link.buffers.send_allocated);
             if limit != 0 && queued > limit {
                 warn!(node = %id, queued, limit, "closing bus link: send buffer limit exceeded");
@@ -56,7 +59,8 @@ impl Bus {
     pub fn ping_at_random(&mut self, cx: &mut Context) {
         let count = cx.table.node_count();
         let drawn = (0..RANDOM_PING_DRAWS).map(|_| cx.table.at(cx.rng.index(count)));
-        let oldest = drawn.filter(|it| can_be_pinged(it)).map(|it| (it.pong_received, it.id)).min();
+        let oldest =
+            drawn.filter(|it| can_be_pinged(it)).map(|it| (it.gossip.pong_received, it.id)).min();
         if let Some((_, id)) = oldest {
             self.ping(cx, id);
         }
@@ -71,8 +75,8 @@ impl Bus {
             return;
         }
         let mut drawn = (0..AHEAD_DRAWS).map(|_| cx.table.at(cx.rng.index(count)));
-        let found =
-            drawn.find(|node| can_be_pinged(node) && cx.now.since(node.pong_received) > early);
+        let found = drawn
+            .find(|node| can_be_pinged(node) && cx.now.since(node.gossip.pong_received) > early);
         if let Some(node) = found {
             self.ping(cx, node.id);
         }
@@ -80,7 +84,7 @@ impl Bus {
 
     /// Pings a node on the link that this node opened, if there is one.
     pub fn ping(&mut self, cx: &mut Context, id: NodeId) {
-        if let Some(link) = cx.table.get(id).and_then(|node| node.outbound) {
+        if let Some(link) = cx.table.get(id).and_then(|node| node.gossip.outbound) {
             self.send_heartbeat(cx, link, HeartbeatKind::Ping);
         }
     }
@@ -93,11 +97,11 @@ impl Bus {
         if node.is_handshake() {
             return;
         }
-        let silent_for = now.since(node.data_received);
-        let waiting_for = node.ping_sent.map(|sent| now.since(sent));
+        let silent_for = now.since(node.gossip.data_received);
+        let waiting_for = node.gossip.ping_sent.map(|sent| now.since(sent));
         // The connection may be dead although the node is alive. If the node's other link is
         // active, keep this one for the node timeout, or longer while it has unsent data.
-        if let Some(link) = node.outbound
+        if let Some(link) = node.gossip.outbound
             && let Some(state) = self.links.get(&link)
             && now.since(state.created) > timeout
             && waiting_for > Some(half)
@@ -106,9 +110,9 @@ impl Bus {
             self.close_link(cx, link);
         }
         let Some(node) = cx.table.get(id) else { return };
-        if node.outbound.is_some()
+        if node.gossip.outbound.is_some()
             && waiting_for.is_none()
-            && now.since(node.pong_received) > cx.settings.half_timeout()
+            && now.since(node.gossip.pong_received) > cx.settings.half_timeout()
         {
             self.ping(cx, id);
             return;
@@ -117,9 +121,9 @@ impl Bus {
             self.ping(cx, id); // the replica needs the offset at which writes were paused
             return;
         }
-        let node = cx.table.get_mut(id).expect("looked up above");
+        let node = cx.table.gossip_mut(id, KEY).expect("looked up above");
         let overdue = waiting_for.is_some_and(|waiting| waiting.min(silent_for) > timeout);
-        if overdue && !node.has(NodeFlags::FAILING) {
+        if overdue && !node.flags.intersects(NodeFlags::FAILING) {
             node.flags |= NodeFlags::PFAIL;
             self.suspects = true;
             let addr = cx.table.addr(id);
@@ -156,19 +160,22 @@ impl Bus {
 
 fn link_needs_work(cx: &Context, node: &Node) -> bool {
     let is_limited = cx.settings.link_sendbuf_limit != 0;
-    node.outbound.is_none() || node.is_handshake() || node.met_at.is_some() || is_limited
+    node.gossip.outbound.is_none()
+        || node.is_handshake()
+        || node.gossip.met_at.is_some()
+        || is_limited
 }
 
 /// Whether [`Bus::scan`] may have work to do for this node.
 fn has_to_be_scanned(cx: &Context, node: &Node) -> bool {
-    let is_answered = node.ping_sent.is_none();
-    let is_fresh = cx.now.since(node.pong_received) <= cx.settings.half_timeout();
+    let is_answered = node.gossip.ping_sent.is_none();
+    let is_fresh = cx.now.since(node.gossip.pong_received) <= cx.settings.half_timeout();
     !(is_answered && is_fresh) || cx.successor() == Some(node.id)
 }
 
 fn connect(cx: &mut Context, id: NodeId) {
     let now = cx.now;
-    let Some(node) = cx.table.get_mut(id) else { return };
+    let Some(node) = cx.table.gossip_mut(id, KEY) else { return };
     if node.outbound.is_some() || node.connecting || node.address.ip.is_empty() {
         return;
     }

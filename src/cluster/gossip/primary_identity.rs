@@ -31,10 +31,10 @@ impl IdentityCheck {
     /// Starts a check, which replaces any earlier one.
     pub fn start(&mut self, cx: &mut Context, bus: &mut Bus, expected: ExpectedPrimary) {
         let id = expected.node;
-        if cx.table.get(id).is_some_and(|node| node.unanswered.len() == UNANSWERED_MAX) {
+        if cx.table.get(id).is_some_and(|node| node.gossip.unanswered.len() == UNANSWERED_MAX) {
             bus.close_outbound(cx, id); // the number of unanswered pings on this link is unknown
         }
-        let stale_pongs = cx.table.get(id).map_or(0, |node| node.unanswered.len());
+        let stale_pongs = cx.table.get(id).map_or(0, |node| node.gossip.unanswered.len());
         self.current = Some(Check { expected, stale_pongs });
         // Without a link, the cron connects and sends the PING.
         bus.greet_node(cx, id);
@@ -54,7 +54,7 @@ impl IdentityCheck {
             return;
         }
         let ExpectedPrimary { node, ip, port } = check.expected;
-        let has_ip = cx.table.get(node).is_some_and(|node| node.address.ip == ip);
+        let has_ip = cx.table.get(node).is_some_and(|node| node.gossip.address.ip == ip);
         if has_ip && [header.port, header.other_port].contains(&port) {
             cx.emit(Action::PrimaryConfirmed);
         }

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use tracing::{debug, info, warn};
 
-use super::{Bus, NODES_MAX, failure, lease_grant, send};
+use super::{Bus, KEY, NODES_MAX, failure, lease_grant, send};
 use crate::base::{Millis, NodeId};
 use crate::cluster::context::Context;
 use crate::cluster::frame::{
@@ -86,8 +86,8 @@ impl Bus {
             Some(node) if node.id == header.sender => {
                 // A peer sends only one frame on the link of a handshake, which may still time out.
                 // A further frame shows that the peer knows this node.
-                if link.direction == Direction::Inbound && node.met_at.is_some() {
-                    cx.table.get_mut(header.sender)?.met_at = None;
+                if link.direction == Direction::Inbound && node.gossip.met_at.is_some() {
+                    cx.table.gossip_mut(header.sender, KEY)?.met_at = None;
                 }
                 return Some(header.sender);
             }
@@ -97,13 +97,13 @@ impl Bus {
             _ => {}
         }
         let sender = cx.table.joined(header.sender).filter(|node| !node.is_me())?;
-        let (sender, before) = (sender.id, sender.inbound);
+        let (sender, before) = (sender.id, sender.gossip.inbound);
         if link.direction == Direction::Inbound {
             if let Some(before) = before.filter(|before| *before != link_id) {
                 self.close_link(cx, before); // the peer has replaced it with this link
             }
             self.links.get_mut(&link_id)?.node = Some(sender);
-            cx.table.get_mut(sender)?.inbound = Some(link_id);
+            cx.table.gossip_mut(sender, KEY)?.inbound = Some(link_id);
         }
         Some(sender)
     }
@@ -130,11 +130,16 @@ impl Bus {
         let primary = header.primary.and_then(|id| cx.table.get(id));
         // Prefer the primary's shard ID, because the replica may not have learned it yet.
         let shard = primary.and_then(|primary| primary.shard).or(shard);
-        let Some(node) = cx.table.get_mut(header.sender) else { return false };
-        let shard = shard.or(node.shard);
-        let (is_renamed, is_moved) = (node.hostname != hostname, node.shard != shard);
+        let known = cx.table.get(header.sender).and_then(|node| node.shard);
+        let Some(node) = cx.table.gossip_mut(header.sender, KEY) else { return false };
+        let is_renamed = node.hostname != hostname;
+        let is_moved = shard.is_some() && shard != known;
         if is_renamed || is_moved || node.nodename != nodename {
-            (node.hostname, node.nodename, node.shard) = (hostname, nodename, shard);
+            node.hostname = hostname;
+            node.nodename = nodename;
+            if let Some(shard) = shard {
+                cx.table.set_shard_id(header.sender, shard);
+            }
             cx.save_without_view();
         }
         // Of these fields the view has only the hostname. Avoid needless views: a starting node
@@ -178,7 +183,7 @@ impl Bus {
         tls: bool,
     ) {
         let (now, validity) = (cx.now, cx.settings.twice_timeout());
-        let Some(node) = cx.table.get_mut(entry.node) else {
+        let Some(node) = cx.table.gossip_mut(entry.node, KEY) else {
             return self.add_gossiped_node(cx, entry, tls);
         };
         if !node.failure_reports.is_empty() {
@@ -192,7 +197,8 @@ impl Bus {
         if is_new && node.ping_sent.is_none() && node.failure_reports.is_empty() {
             node.pong_received = pong; // that saves a ping
         }
-        if node.outbound.is_none() || node.has(NodeFlags::FAILING | NodeFlags::NOADDR) {
+        if node.outbound.is_none() || node.flags.intersects(NodeFlags::FAILING | NodeFlags::NOADDR)
+        {
             self.probe_gossiped_address(cx, entry, tls);
         }
     }
@@ -204,7 +210,7 @@ impl Bus {
             return;
         }
         let address = address_in(entry, tls);
-        if !node.address.is_same_bus(&address) {
+        if !node.gossip.address.is_same_bus(&address) {
             self.probe_address(cx, entry.node, address);
         }
     }
@@ -223,8 +229,8 @@ impl Bus {
         let mut flags = entry.flags & (NodeFlags::NOFAILOVER | NodeFlags::MIGRATE_TO);
         flags |= entry.flags.role();
         let mut node = Node::new(entry.node, flags, cx.now);
-        node.address = address_in(entry, tls);
-        info!(node = %node.id, ip = node.address.ip, "node discovered through gossip");
+        node.gossip.address = address_in(entry, tls);
+        info!(node = %node.id, ip = node.gossip.address.ip, "node discovered through gossip");
         cx.table.insert(node);
         cx.save();
         cx.refresh_state();
@@ -234,7 +240,7 @@ impl Bus {
 /// Applies the header fields of a frame from a known node, whatever the frame's type.
 pub fn apply_header(cx: &mut Context, sender: NodeId, header: &Header) {
     let now = cx.now;
-    let Some(node) = cx.table.get_mut(sender) else { return };
+    let Some(node) = cx.table.gossip_mut(sender, KEY) else { return };
     node.data_received = now;
     if node.is_handshake() {
         return;
@@ -242,12 +248,13 @@ pub fn apply_header(cx: &mut Context, sender: NodeId, header: &Header) {
     node.replication_offset = header.offset;
     node.claims_slots = header.primary.is_none() && !header.slots.is_empty();
     node.healthy_at = header.cluster_ok.then_some(now);
+    let Some(node) = cx.table.get(sender) else { return };
     if header.config_epoch > node.config_epoch && header.primary.is_none() {
-        node.config_epoch = header.config_epoch;
         // Update the claims with the epoch: an UPDATE must never pair the new epoch with old
         // slots.
         let dropped = node.slots.without(&header.slots);
-        dropped.iter().for_each(|slot| cx.table.not_claimed.insert(slot));
+        dropped.iter().for_each(|slot| cx.table.set_claimed(slot, false));
+        cx.table.raise_config_epoch(sender, header.config_epoch);
         cx.save_soon();
     }
     if header.current_epoch > cx.current_epoch() {
@@ -256,8 +263,8 @@ pub fn apply_header(cx: &mut Context, sender: NodeId, header: &Header) {
 }
 
 pub fn copy_flags(cx: &mut Context, sender: NodeId, header: &Header, heartbeat: &Heartbeat) {
-    let me = cx.my_id();
-    let Some(node) = cx.table.get_mut(sender) else { return };
+    let is_own_replica = cx.table.get(sender).is_some_and(|it| it.primary == Some(cx.my_id()));
+    let Some(node) = cx.table.gossip_mut(sender, KEY) else { return };
     let before = node.flags;
     node.has_sent_heartbeat = true;
     node.flags.set(NodeFlags::NOFAILOVER, header.flags.contains(NodeFlags::NOFAILOVER));
@@ -274,7 +281,7 @@ pub fn copy_flags(cx: &mut Context, sender: NodeId, header: &Header, heartbeat: 
     );
     let changed = node.flags.symmetric_difference(before);
     // The view counts only this node's own replicas as receivers of CLUSTER SETSLOT.
-    if changed.contains(NodeFlags::EXTENSIONS) && node.primary == Some(me) {
+    if changed.contains(NodeFlags::EXTENSIONS) && is_own_replica {
         cx.refresh_view();
     }
     if changed.contains(NodeFlags::NOFAILOVER) {
@@ -286,7 +293,7 @@ pub fn copy_flags(cx: &mut Context, sender: NodeId, header: &Header, heartbeat: 
 pub fn answered(cx: &mut Context, sender: NodeId, gossip: &[GossipEntry]) {
     let grants_lease = !gossip.iter().any(|entry| lease_grant::denies_lease(cx, entry));
     let now = cx.now;
-    let Some(node) = cx.table.get_mut(sender) else { return };
+    let Some(node) = cx.table.gossip_mut(sender, KEY) else { return };
     node.pong_received = now;
     node.ping_sent = None;
     if !node.unanswered.is_empty() {
@@ -295,13 +302,13 @@ pub fn answered(cx: &mut Context, sender: NodeId, gossip: &[GossipEntry]) {
             node.lease_granted_at = node.lease_granted_at.max(asked);
         }
     }
-    if node.has(NodeFlags::PFAIL) {
+    if node.flags.contains(NodeFlags::PFAIL) {
         node.flags -= NodeFlags::PFAIL;
         let addr = cx.table.addr(sender);
         info!(node = %sender, %addr, "clearing PFAIL state: node is reachable again");
         cx.refresh_state();
         cx.refresh_view();
-    } else if node.has(NodeFlags::FAIL) {
+    } else if node.flags.contains(NodeFlags::FAIL) {
         failure::clear_failure(cx, sender);
     }
 }

@@ -1,6 +1,6 @@
 //! Outgoing frames: headers, heartbeats with their gossip, and broadcasts.
 
-use super::{Bus, NODES_MAX, announcement, introduction, lease_grant};
+use super::{Bus, KEY, NODES_MAX, announcement, introduction, lease_grant};
 use crate::base::{Millis, NodeId};
 use crate::cluster::context::Context;
 use crate::cluster::frame::{
@@ -26,17 +26,22 @@ fn is_about_votes(body: &Body) -> bool {
 
 pub(super) fn gossip_entry(node: &Node) -> GossipEntry {
     let seconds = |time: Millis| u32::try_from(time.as_secs()).unwrap_or(u32::MAX);
-    let (port, other_port) = node.address.wire_ports(false);
+    let (port, other_port) = node.gossip.address.wire_ports(false);
     GossipEntry {
         node: node.id,
-        ping_sent_s: node.ping_sent.map_or(0, seconds),
-        pong_received_s: seconds(node.pong_received),
-        ip: node.address.ip.clone(),
+        ping_sent_s: node.gossip.ping_sent.map_or(0, seconds),
+        pong_received_s: seconds(node.gossip.pong_received),
+        ip: node.gossip.address.ip.clone(),
         port,
-        bus_port: node.address.bus_port,
-        flags: node.flags - NodeFlags::LOCAL,
+        bus_port: node.gossip.address.bus_port,
+        flags: node.flags() - NodeFlags::LOCAL,
         other_port,
     }
+}
+
+/// Sets the replication offset that this node's headers carry.
+pub fn set_own_offset(cx: &mut Context, offset: u64) {
+    cx.table.own_gossip_mut(KEY).replication_offset = offset;
 }
 
 impl Bus {
@@ -65,7 +70,7 @@ impl Bus {
 
     /// Sends a frame on the outbound link to `id`. Does nothing if there is no such link.
     pub fn send_to(&mut self, cx: &mut Context, id: NodeId, body: Body) {
-        if let Some(link) = cx.table.get(id).and_then(|node| node.outbound) {
+        if let Some(link) = cx.table.get(id).and_then(|node| node.gossip.outbound) {
             self.send(cx, link, body);
         }
     }
@@ -115,10 +120,10 @@ impl Bus {
     /// peer is alive.
     pub(super) fn greet(&mut self, cx: &mut Context, id: NodeId, link: LinkId) {
         let Some(node) = cx.table.get(id) else { return };
-        let (pending, meet) = (node.ping_sent, node.has(NodeFlags::MEET));
+        let (pending, meet) = (node.gossip.ping_sent, node.has(NodeFlags::MEET));
         let kind = if meet { HeartbeatKind::Meet } else { HeartbeatKind::Ping };
         self.send_heartbeat(cx, link, kind);
-        if let (Some(pending), Some(node)) = (pending, cx.table.get_mut(id)) {
+        if let (Some(pending), Some(node)) = (pending, cx.table.gossip_mut(id, KEY)) {
             node.ping_sent = Some(pending);
         }
     }
@@ -140,7 +145,7 @@ impl Bus {
         let (direction, peer) = (known.direction, known.node);
         if kind != HeartbeatKind::Pong
             && direction == Direction::Outbound
-            && let Some(node) = peer.and_then(|peer| cx.table.get_mut(peer))
+            && let Some(node) = peer.and_then(|peer| cx.table.gossip_mut(peer, KEY))
         {
             if kind == HeartbeatKind::Ping {
                 node.ping_sent = Some(cx.now);
@@ -180,7 +185,7 @@ impl Bus {
             // A failover may need our failure report, even if we missed the primary's slot claim.
             let is_awaited =
                 || node.has(NodeFlags::FAIL) && cx.table.replicas_of(node.id).next().is_some();
-            let useless = node.outbound.is_none() && node.slot_count == 0 && !is_awaited();
+            let useless = node.gossip.outbound.is_none() && node.slot_count == 0 && !is_awaited();
             // The entry of a node without an address is useful only as a failure report.
             let is_listed = !node.has(NodeFlags::NOADDR) || node.has(NodeFlags::FAIL);
             if is_listed && !node.is_handshake() && !useless {
@@ -210,12 +215,12 @@ impl Bus {
     fn extensions_for(&self, cx: &Context, peer: Option<NodeId>) -> Vec<Extension> {
         let me = cx.table.me();
         let mut extensions = Vec::new();
-        if !me.hostname.is_empty() {
-            extensions.push(Extension::Hostname(me.hostname.clone()));
+        if !me.gossip.hostname.is_empty() {
+            extensions.push(Extension::Hostname(me.gossip.hostname.clone()));
         }
         if peer.and_then(|id| cx.table.get(id)).is_some_and(|it| it.has(NodeFlags::EXTENSIONS)) {
-            if !me.nodename.is_empty() {
-                extensions.push(Extension::Nodename(me.nodename.clone()));
+            if !me.gossip.nodename.is_empty() {
+                extensions.push(Extension::Nodename(me.gossip.nodename.clone()));
             }
             for (node, until) in self.blacklist.iter().take(NODES_MAX) {
                 let ttl_s = until.since(cx.now).as_secs();
@@ -236,7 +241,7 @@ impl Bus {
         self.is_silent = false;
         for id in cx.table.ids() {
             let Some(node) = cx.table.joined(id) else { continue };
-            if let Some(link) = node.inbound {
+            if let Some(link) = node.gossip.inbound {
                 self.send_heartbeat(cx, link, HeartbeatKind::Pong);
             }
             self.greet_node(cx, id);
@@ -245,7 +250,7 @@ impl Bus {
 
     /// As [`Bus::greet`], on the node's outbound link if it has one.
     pub fn greet_node(&mut self, cx: &mut Context, id: NodeId) {
-        if let Some(link) = cx.table.get(id).and_then(|node| node.outbound) {
+        if let Some(link) = cx.table.get(id).and_then(|node| node.gossip.outbound) {
             self.greet(cx, id, link);
         }
     }
@@ -255,7 +260,7 @@ impl Bus {
 /// ports are in the order for a plain link, see [`Frame::swap_ports`].
 pub fn header(cx: &Context) -> Header {
     let (me, claim) = (cx.table.me(), cx.claim());
-    let (port, other_port) = me.address.wire_ports(false);
+    let (port, other_port) = me.gossip.address.wire_ports(false);
     let mut message_flags = MessageFlags::empty();
     let has_guarantee = cx.settings.replicas_to_ack > 0 || cx.shard_hard_state().requires_quorum;
     message_flags.set(MessageFlags::SHARD_MESSAGES, has_guarantee);
@@ -264,10 +269,10 @@ pub fn header(cx: &Context) -> Header {
     Header {
         port,
         other_port,
-        bus_port: me.address.bus_port,
+        bus_port: me.gossip.address.bus_port,
         current_epoch: cx.announced_epoch(),
         config_epoch: claim.config_epoch,
-        offset: me.replication_offset,
+        offset: me.gossip.replication_offset,
         sender: me.id,
         slots: claim.slots,
         primary: claim.primary,
@@ -289,5 +294,5 @@ fn frame(cx: &Context, body: Body) -> Frame {
 /// The outbound links to the nodes that match `wanted`, except nodes in handshake.
 pub fn links_to(cx: &Context, wanted: impl Fn(&Node) -> bool) -> Vec<LinkId> {
     let nodes = cx.table.iter().filter(|node| !node.is_me() && !node.is_handshake());
-    nodes.filter(|node| wanted(node)).filter_map(|node| node.outbound).collect()
+    nodes.filter(|node| wanted(node)).filter_map(|node| node.gossip.outbound).collect()
 }

@@ -155,7 +155,7 @@ impl Machine {
             }
             Failover::Force => self.begin_failover(id, true),
             Failover::Ask => {
-                if primary.has(NodeFlags::FAIL) || primary.outbound.is_none() {
+                if primary.has(NodeFlags::FAIL) || primary.gossip.outbound.is_none() {
                     return Err(AdminError::FailoverPrimaryDown);
                 }
                 self.begin_failover(id, false);
@@ -172,7 +172,7 @@ impl Machine {
         if hard || self.cx.table.me().is_replica() || self.cx.shard_hard_state().requires_quorum {
             // This node leaves its shard, so it needs a new shard ID.
             let shard = ReplId::random(&mut self.cx.rng);
-            self.cx.table.me_mut().shard = Some(shard);
+            self.cx.table.set_shard_id(self.cx.my_id(), shard);
         }
         if self.cx.table.me().is_replica() {
             self.stop_replicating();
@@ -181,9 +181,9 @@ impl Machine {
         self.manual.end(&mut self.cx);
         let me = self.cx.my_id();
         self.cx.table.unassign_all(me);
-        self.cx.table.forget_open_slots();
+        open_slots::close_all(&mut self.cx);
         self.bus.forget_all(&mut self.cx);
-        self.cx.table.me_mut().flags -= NodeFlags::MIGRATE_TO;
+        self.cx.table.stop_attracting_replicas();
         if hard {
             self.cx.reset_identity();
             info!(node = %self.cx.my_id(), "hard reset: this node has a new ID");

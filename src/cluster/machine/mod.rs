@@ -60,7 +60,7 @@ use std::sync::Arc;
 use super::context::Context;
 use super::failover::{Candidacy, Health, Lease, ManualFailover, ShardFailover, TakeoverWait};
 use super::frame::Body;
-use super::gossip::{Bus, IdentityCheck};
+use super::gossip::{Bus, IdentityCheck, send};
 use super::io::{Action, Input, OldData};
 use super::jobs::Jobs;
 use super::link::{Direction, Opened};
@@ -113,7 +113,9 @@ impl Machine {
             grants: BTreeMap::new(),
             bus_port: None,
         });
-        saved.table.me_mut().shard.get_or_insert_with(|| ReplId::random(&mut rng));
+        if saved.table.me().shard.is_none() {
+            saved.table.set_shard_id(saved.table.my_id(), ReplId::random(&mut rng));
+        }
         let (grants, wait) =
             (std::mem::take(&mut saved.grants), TakeoverWait::at_start(&saved.table));
         let mut machine = Machine {
@@ -244,7 +246,8 @@ impl Machine {
     /// Records this node's replication offset. Other nodes leave a replica with offset 0 out of
     /// CLUSTER SLOTS, so a replica that has dropped its data tells them at once.
     fn record_replication(&mut self, offset: u64, data_age: Millis) {
-        let before = std::mem::replace(&mut self.cx.table.me_mut().replication_offset, offset);
+        let before = self.cx.table.me().gossip.replication_offset;
+        send::set_own_offset(&mut self.cx, offset);
         self.cx.dataset.age = data_age;
         if offset == 0 && before > 0 && self.cx.table.me().is_replica() {
             self.bus.send_pongs(&mut self.cx, |_| true);

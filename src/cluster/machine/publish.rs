@@ -51,8 +51,8 @@ impl Machine {
             has_sole_owner: owners.iter().all(|it| *it == owners[0] && *it != NodeIndex::NONE),
             owners: owners.into_boxed_slice(),
             setslot_replicas: nodes.iter().filter(|node| is_listener(node, me.id)).count(),
-            migrating: open(&self.cx.table.migrating),
-            importing: open(&self.cx.table.importing),
+            migrating: open(&self.cx.table.open().migrating),
+            importing: open(&self.cx.table.open().importing),
             arriving: import::hidden_slots(&self.cx),
             importers: self.jobs.importers().collect(),
             is_exporting: self.jobs.is_exporting(),
@@ -126,7 +126,7 @@ impl Machine {
         let (current, last_vote) = (self.cx.current_epoch(), self.cx.last_vote_epoch());
         let mut text = nodes_conf::render(&self.cx.table, current, last_vote);
         nodes_conf::add_hard_state(&mut text, self.cx.shard_hard_state());
-        nodes_conf::add_moves(&mut text, &self.cx.table.arriving, &self.jobs.grants());
+        nodes_conf::add_moves(&mut text, &self.cx.table.open().arriving, &self.jobs.grants());
         nodes_conf::add_bus_port(&mut text, self.cx.settings.kept_bus_port());
         text
     }

@@ -99,7 +99,9 @@ impl Machine {
         if heartbeat.kind == HeartbeatKind::Ping {
             self.bus.update_address(&mut self.cx, link, header);
         }
-        if is_pong && self.cx.table.get(sender).is_some_and(|node| node.outbound == Some(link)) {
+        if is_pong
+            && self.cx.table.get(sender).is_some_and(|node| node.gossip.outbound == Some(link))
+        {
             receive::answered(&mut self.cx, sender, &heartbeat.gossip);
             self.identity.on_pong(&mut self.cx, &mut self.bus, link, header);
         }

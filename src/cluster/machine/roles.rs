@@ -5,9 +5,7 @@ use tracing::info;
 use super::Machine;
 use crate::base::{ConfigEpoch, NodeId, ReplId};
 use crate::cluster::failover::{Candidacy, candidate, manual};
-use crate::cluster::frame::NodeFlags;
 use crate::cluster::io::{Action, OldData};
-use crate::cluster::migration::import;
 use crate::cluster::ownership::by_epoch::open_slots;
 use crate::cluster::shard_bridge::leaving;
 use crate::shard::{self, HardState, Reason};
@@ -23,15 +21,12 @@ impl Machine {
         self.cx.dataset.had_keys &= old_data == OldData::SameShard;
         // Keep the slot migration state if this node stays in the same shard.
         if !self.cx.table.shares_shard(me, primary) {
-            self.cx.table.forget_open_slots();
+            open_slots::close_all(&mut self.cx);
         }
-        let migrating = std::mem::take(&mut self.cx.table.migrating);
-        self.cx.table.unassign_all(me);
-        let node = self.cx.table.me_mut();
-        node.flags -= NodeFlags::PRIMARY | NodeFlags::MIGRATE_TO;
-        node.flags |= NodeFlags::REPLICA;
+        let migrating = self.cx.table.open().migrating.clone();
+        self.cx.table.demote(me);
         self.cx.table.attach(me, Some(primary));
-        self.cx.table.migrating = migrating;
+        open_slots::restore_migrating(&mut self.cx, migrating);
         open_slots::close_settled_slots(&mut self.cx, &self.jobs);
         let was_paused = self.manual.abandon(&mut self.cx);
         self.wait.end(&mut self.cx, &mut self.bus);
@@ -65,16 +60,15 @@ impl Machine {
         let me = self.cx.my_id();
         let Some(old) = self.cx.table.me().primary else { return };
         let (epoch, offset) =
-            (self.cx.table.me().config_epoch.0, self.cx.table.me().replication_offset);
+            (self.cx.table.me().config_epoch.0, self.cx.table.me().gossip.replication_offset);
         info!(old_primary = %old, epoch, offset, "promoted to primary");
         self.cx.defer_takeover();
         let slots = self.cx.table.get(old).map(|node| node.slots.clone()).unwrap_or_default();
-        let granted = std::mem::take(&mut self.cx.table.granted);
-        let granted = granted.union(&import::take_granted_imports(&mut self.cx));
-        let migrating = self.cx.table.migrating.clone();
+        let granted = open_slots::take_granted(&mut self.cx);
+        let migrating = self.cx.table.open().migrating.clone();
         self.stop_replicating();
         slots.iter().chain(granted.iter()).for_each(|slot| self.cx.table.assign(slot, me));
-        self.cx.table.migrating = migrating;
+        open_slots::restore_migrating(&mut self.cx, migrating);
         open_slots::close_settled_slots(&mut self.cx, &self.jobs);
         self.cx.refresh_state();
         self.manual.end(&mut self.cx);
@@ -82,14 +76,7 @@ impl Machine {
 
     /// Makes this node a primary without slots.
     pub(super) fn stop_replicating(&mut self) {
-        let me = self.cx.my_id();
-        let node = self.cx.table.me_mut();
-        node.flags -= NodeFlags::REPLICA;
-        node.flags |= NodeFlags::PRIMARY;
-        if node.primary.is_some() {
-            node.flags |= NodeFlags::MIGRATE_TO;
-        }
-        self.cx.table.attach(me, None);
+        self.cx.table.promote(self.cx.my_id(), self.cx.now);
         self.bridge.cancel_move();
         self.cx.emit(Action::StopReplicating);
         self.cx.save();
@@ -152,13 +139,13 @@ impl Machine {
             self.cx.bump_own_epoch();
         }
         self.leave_any_group();
-        self.cx.table.me_mut().shard = Some(ReplId::random(&mut self.cx.rng));
+        self.cx.table.set_shard_id(self.cx.my_id(), ReplId::random(&mut self.cx.rng));
         self.stop_replicating();
         self.cx.emit(Action::DropAllKeys);
-        self.cx.table.me_mut().flags -= NodeFlags::MIGRATE_TO;
+        self.cx.table.stop_attracting_replicas();
         self.manual.end(&mut self.cx);
         self.wait.end(&mut self.cx, &mut self.bus);
-        self.cx.table.forget_open_slots();
+        open_slots::close_all(&mut self.cx);
         self.bridge.tick_member_now(&mut self.cx, &self.log);
         self.bus.send_pongs(&mut self.cx, |_| true);
     }

@@ -33,7 +33,7 @@ impl Machine {
     fn rewind(&mut self, now: Millis) {
         debug!(by = self.cx.now.since(now).0, "clock jumped backward");
         self.next_cron = self.next_cron.min(now + CRON_PERIOD);
-        self.cx.table.iter_mut().for_each(|node| node.rewind(now));
+        self.cx.table.rewind(now);
         self.bus.rewind(&self.cx, now);
         self.health.rewind(now);
         self.candidacy.rewind(now);

@@ -43,7 +43,7 @@ pub(super) fn may_migrate(cx: &Context) -> Result<(), JobError> {
     if cx.lacks_shard_votes() {
         return Err(JobError::NotLeader);
     }
-    match (cx.table.importing.is_empty(), cx.table.migrating.is_empty()) {
+    match (cx.table.open().importing.is_empty(), cx.table.open().migrating.is_empty()) {
         (false, _) => Err(JobError::ManuallyImported),
         (_, false) => Err(JobError::ManuallyMigrated),
         _ => Ok(()),
@@ -88,7 +88,7 @@ fn begin_export(cx: &mut Context, jobs: &mut Jobs, block: &Block, target: NodeId
 
 /// The route between this node and `other`, if that is a known node.
 pub(super) fn route_to(cx: &Context, other: NodeId, ranges: Vec<(Slot, Slot)>) -> Option<Route> {
-    let address = &cx.table.get(other)?.address;
+    let address = &cx.table.get(other)?.gossip.address;
     let (host, port) = (address.ip.clone(), address.client_port(cx.settings.tls_replication));
     Some(Route { me: cx.my_id(), slots: all_of(&ranges), ranges, host, port })
 }

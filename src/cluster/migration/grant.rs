@@ -79,8 +79,10 @@ pub(super) fn tick(cx: &mut Context, bus: &mut Bus, jobs: &mut Jobs, lease: &Lea
     }
     match claimant(cx, target) {
         None => take_back(cx, jobs, id),
-        Some(node) if node.is_me() || node.lease_granted_at > claimed_by => take_back(cx, jobs, id),
-        Some(node) if node.ping_sent.is_none() => bus.ping(cx, node.id),
+        Some(node) if node.is_me() || node.gossip.lease_granted_at > claimed_by => {
+            take_back(cx, jobs, id)
+        }
+        Some(node) if node.gossip.ping_sent.is_none() => bus.ping(cx, node.id),
         Some(node) if node.has(NodeFlags::FAILING) && stage == Stage::Granted => {
             warn!(job = %id, node = %target, "migration target unreachable after the grant: \
                     slots are unavailable until it returns or CLUSTER CANCELSLOTMIGRATIONS is run");

@@ -10,6 +10,7 @@ use crate::cluster::error::JobError;
 use crate::cluster::io::{ImportEvent, Order, Stage, TargetMessage};
 use crate::cluster::jobs::{self, Job, Jobs, Side};
 use crate::cluster::ownership::ByLog;
+use crate::cluster::ownership::by_epoch::open_slots;
 use crate::cluster::ownership::by_log::{self, target, twins};
 use crate::cluster::topology::{ImportState, slots_of};
 
@@ -40,7 +41,7 @@ pub(super) fn establish(parts: &mut Parts<'_>, job: Job, slots: SlotSet) -> Resu
     if let Some(slot) = slots.intersection(&by_log::held_slots(cx)).iter().next() {
         return Err(JobError::StillHeld(slot));
     }
-    let arriving = slots_of(&cx.table.arriving);
+    let arriving = slots_of(&cx.table.open().arriving);
     let is_named = jobs.is_running(id);
     if is_named || slots.iter().any(|slot| arriving.contains(slot)) {
         return Err(JobError::AlreadyImporting);
@@ -49,7 +50,7 @@ pub(super) fn establish(parts: &mut Parts<'_>, job: Job, slots: SlotSet) -> Resu
     let record = ImportEvent::Establish { job: id, source, slots: slots.clone() };
     jobs::propagate_import_event(cx, &record, "");
     log.log_import(cx, &slots);
-    cx.table.arriving.insert(id, ImportState { peer: source, slots, granted: None });
+    open_slots::set_import(cx, id, ImportState { peer: source, slots, granted: None });
     cx.save_durably();
     Ok(())
 }
@@ -206,7 +207,7 @@ pub(super) fn tick(parts: &mut Parts<'_>, id: JobId) {
 /// keys.
 pub fn hidden_slots(cx: &Context) -> SlotSet {
     let served_by = cx.table.served_by();
-    let arriving = slots_of(&cx.table.arriving);
+    let arriving = slots_of(&cx.table.open().arriving);
     arriving.iter().filter(|slot| cx.table.owner_id(*slot) != Some(served_by)).collect()
 }
 
@@ -215,41 +216,27 @@ pub(super) fn apply_import_event(cx: &mut Context, record: ImportEvent) {
     let Some(primary) = cx.table.me().primary else { return };
     match record {
         ImportEvent::Establish { job, source, slots } => {
-            let is_new = !cx.table.arriving.contains_key(&job);
+            let is_new = !cx.table.open().arriving.contains_key(&job);
             // Imports do not overlap, so there cannot be more of them than slots.
-            let is_possible = !slots.is_empty() && cx.table.arriving.len() < Slot::COUNT;
+            let is_possible = !slots.is_empty() && cx.table.open().arriving.len() < Slot::COUNT;
             if is_new && is_possible && source != primary {
-                cx.table.arriving.insert(job, ImportState { peer: source, slots, granted: None });
+                open_slots::set_import(cx, job, ImportState { peer: source, slots, granted: None });
                 cx.save();
             }
         }
         ImportEvent::Granted { job } => {
-            let Some(source) = cx.table.arriving.get(&job).map(|it| it.peer) else { return };
-            let epoch = cx.table.get(source).map(|node| node.config_epoch);
-            if let Some(import) = cx.table.arriving.get_mut(&job) {
-                import.granted = epoch;
-            }
+            let Some(import) = cx.table.open().arriving.get(&job).cloned() else { return };
+            let granted = cx.table.get(import.peer).map(|node| node.config_epoch);
+            open_slots::set_import(cx, job, ImportState { granted, ..import });
             cx.save();
         }
         ImportEvent::Finish { job, stage } => {
             // After a successful import, the primary's slot claim updates this replica.
-            if stage != Stage::Success && cx.table.arriving.remove(&job).is_some() {
+            if stage != Stage::Success && open_slots::remove_import(cx, job).is_some() {
                 cx.save();
             }
         }
     }
-}
-
-/// Removes and returns the imported slots that this replica claims on promotion, in addition to
-/// its primary's: those that the source has granted and not taken back.
-pub fn take_granted_imports(cx: &mut Context) -> SlotSet {
-    let is_granted = |import: &ImportState| {
-        let source = cx.table.get(import.peer);
-        import.granted.is_some() && source.map(|node| node.config_epoch) <= import.granted
-    };
-    let (granted, open) = cx.table.arriving.clone().into_iter().partition(|it| is_granted(&it.1));
-    cx.table.arriving = open;
-    slots_of(&granted)
 }
 
 /// Drops the keys of imports that have no running job: the job has ended, or this node knows it
@@ -258,14 +245,14 @@ pub(super) fn drop_orphans(cx: &mut Context, jobs: &Jobs, log: &mut ByLog) {
     let may_drop = cx.table.me().is_primary()
         && cx.dataset.is_loaded
         && !cx.persisted.is_taking_over()
-        && !cx.table.arriving.is_empty();
+        && !cx.table.open().arriving.is_empty();
     if !may_drop {
         return;
     }
     let orphans: Vec<JobId> =
-        cx.table.arriving.keys().copied().filter(|id| !jobs.is_running(*id)).collect();
+        cx.table.open().arriving.keys().copied().filter(|id| !jobs.is_running(*id)).collect();
     for id in orphans {
-        let Some(import) = cx.table.arriving.remove(&id) else { continue };
+        let Some(import) = open_slots::remove_import(cx, id) else { continue };
         if jobs.iter().all(|job| job.id != id) {
             log.expect_question(cx, import.peer); // a predecessor may have requested the slots
         }

@@ -67,7 +67,7 @@ impl Tasks {
         if cx.settings.single_shard {
             return Err(JobError::SingleShard.into());
         }
-        if !cx.table.importing.is_empty() || !cx.table.migrating.is_empty() {
+        if !cx.table.open().importing.is_empty() || !cx.table.open().migrating.is_empty() {
             return Err(JobError::NotStable.into());
         }
         let overlaps = |task: &&Task| task.slots.iter().any(|slot| slots.contains(slot));

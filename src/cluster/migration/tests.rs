@@ -2,7 +2,6 @@ use super::*;
 use crate::base::{ConfigEpoch, Millis, Rng, Slot, SlotSet};
 use crate::cluster::admin::{AdminContext, AdminError};
 use crate::cluster::frame::NodeFlags;
-use crate::cluster::state::State;
 use crate::cluster::topology::import_state::{ImportState, ImportStates, Text};
 use crate::cluster::{Action, Admin, Input, LocalKeys, Machine, Settings, nodes_conf};
 use crate::resp::Value;
@@ -40,7 +39,7 @@ fn machine_with_peers(me: &str, open: &str, others: [&str; 2]) -> Machine {
     let settings = Settings { require_full_coverage: false, ..Settings::default() };
     let mut machine = Machine::new(settings, saved, Rng::from_seed(1), NOW);
     machine.step(NOW, Input::Loaded { slots: SlotSet::empty() }, &mut Vec::new());
-    machine.context().standing.state = State::Ok; // as if the others had answered
+    machine.context().standing.assume_ok();
     machine
 }
 
@@ -174,8 +173,8 @@ fn source_pauses_grants_and_takes_back_slots() {
     source.step(Millis(NOW.0 + 40_000), Input::Tick, &mut actions);
     assert_eq!(stage(&source), Some(Stage::Granted), "others may have heard the target's claim");
     failed_target_is_given_up_by_an_operator_alone(source.clone());
-    let target = source.context().table.get_mut(B.parse().expect("an id")).expect("known");
-    target.lease_granted_at = Millis(NOW.0 + 59_000);
+    let target = source.context().table.edit(B.parse().expect("an id"));
+    target.gossip.lease_granted_at = Millis(NOW.0 + 59_000);
     source.step(Millis(NOW.0 + 60_000), Input::Tick, &mut actions);
     assert_eq!(stage(&source), Some(Stage::TakingBack), "it has spoken, and not claimed them");
     save(&mut source, NOW + Millis(60_001));
@@ -185,8 +184,7 @@ fn source_pauses_grants_and_takes_back_slots() {
 
 fn failed_target_is_given_up_by_an_operator_alone(mut source: Machine) {
     let is_served = |source: &Machine| source.view().is_mine(Slot::new(3).expect("a slot"));
-    source.context().table.get_mut(B.parse().expect("an id")).expect("known").flags |=
-        NodeFlags::FAIL;
+    source.context().table.edit(B.parse().expect("an id")).gossip.flags |= NodeFlags::FAIL;
     source.step(NOW + Millis(600_000), Input::Tick, &mut Vec::new());
     assert_eq!((stage(&source), is_served(&source)), (Some(Stage::Unsettled), false));
     assert!(source.jobs().paused_slots().is_empty(), "clients get an error, and do not wait");

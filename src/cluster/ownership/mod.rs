@@ -10,7 +10,10 @@ pub use self::by_epoch::ByEpoch;
 pub use self::by_log::ByLog;
 pub use self::by_log::commands::CommandReply;
 use super::topology::nodes_conf::ranges;
+use super::topology::writers::declare_writer;
 use crate::base::{Slot, SlotSet};
+
+declare_writer!(Ownership);
 
 /// The most slot ranges that a log line lists.
 const LOGGED_RANGES_MAX: usize = 8;

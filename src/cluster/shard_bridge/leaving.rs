@@ -6,7 +6,7 @@
 
 use tracing::{info, warn};
 
-use super::{Bridge, PendingMove};
+use super::{Bridge, KEY, PendingMove};
 use crate::base::{Millis, NodeId};
 use crate::cluster::context::Context;
 use crate::cluster::error::AdminError;
@@ -47,8 +47,10 @@ impl Bridge {
     /// Leaves the group at once. The next save must not pair the new role with the old group, so
     /// the member's outputs are ignored until it has left too.
     pub fn leave_group(&mut self, cx: &mut Context) {
-        cx.standing.member.hard_state.leave(Exit::Left);
-        (cx.standing.member.leading, cx.standing.member.active_group) = (None, None);
+        let member = cx.standing.member_mut(KEY);
+        member.hard_state.leave(Exit::Left);
+        member.leading = None;
+        member.active_group = None;
         self.is_leaving = true;
     }
 
@@ -87,7 +89,7 @@ impl Bridge {
         let can_shrink = |it: &Report| it.group.is_some() && it.members.len() > 2 * it.needed + 1;
         let is_needed = cx.is_shard_member(cx.my_id())
             && cx.shard_hard_state().requires_quorum
-            && !cx.standing.member.report.as_ref().is_some_and(can_shrink);
+            && !cx.member().report.as_ref().is_some_and(can_shrink);
         // A replica that has just arrived is not a member yet, but is about to become one.
         let remaining = cx.table.replicas_of(cx.table.served_by()).count();
         let is_spare = remaining > 2 * cx.settings.replicas_to_ack as usize;
@@ -146,7 +148,7 @@ impl Bridge {
             }
         };
         let is_released =
-            cx.standing.member.released == Some(request) && self.departure(cx, log).is_some();
+            cx.member().released == Some(request) && self.departure(cx, log).is_some();
         if !is_wanted || !is_possible {
             self.cancel_move();
         } else if is_released {
@@ -176,8 +178,8 @@ impl Bridge {
 /// Whether this primary has nothing that its group must keep, and so may dissolve it.
 fn is_drained(cx: &Context, log: &ByLog) -> bool {
     cx.table.me().slot_count == 0
-        && cx.table.importing.is_empty()
-        && cx.table.arriving.is_empty()
+        && cx.table.open().importing.is_empty()
+        && cx.table.open().arriving.is_empty()
         && cx.slot_state().is_none_or(|state| state.is_drained())
         && !log.is_needed_by_sources(cx)
 }

@@ -20,7 +20,7 @@ impl Bridge {
         sender: Option<NodeId>,
         message: &ShardMessage,
     ) {
-        let output = &cx.standing.member;
+        let output = cx.member();
         let (groups, me) = (&output.hard_state.group, cx.table.me());
         // This node has no record of a group that was only proposed when it ended here, or that it
         // left long ago. A probe from another shard shows that a member list still names it.
@@ -47,9 +47,9 @@ pub(super) fn send_shard_message(cx: &mut Context, bus: &Bus, to: NodeId, messag
     let Some(node) = cx.table.get(to).filter(|node| node.has(NodeFlags::SHARD_MESSAGES)) else {
         return;
     };
-    let Some(link) = node.outbound.filter(|_| !bus.is_silent()) else { return };
+    let Some(link) = node.gossip.outbound.filter(|_| !bus.is_silent()) else { return };
     let mut frame = Frame { header: send::header(cx), body: Body::ShardMessage(message) };
-    if cx.standing.member.is_persisted {
+    if cx.member().is_persisted {
         cx.emit(Action::Send { link, frame: frame.encode() });
     } else {
         // The frame is sent after the save that persists this epoch, and may follow a frame
@@ -64,8 +64,8 @@ pub(super) fn send_shard_message(cx: &mut Context, bus: &Bus, to: NodeId, messag
 /// may still lead an earlier term or generation. A leader without slots notifies every slot owner
 /// in its shard.
 pub fn announce_leadership(cx: &mut Context, bus: &Bus) {
-    let Some(leading) = cx.standing.member.leading else { return };
-    let (me, output) = (cx.table.me(), &cx.standing.member);
+    let Some(leading) = cx.member().leading else { return };
+    let (me, output) = (cx.table.me(), cx.member());
     let is_astray = |node: &&Node| {
         let primary = cx.table.primary_of(node);
         let is_of_shard = node.shard == me.shard || cx.is_shard_member(node.id);

@@ -19,10 +19,13 @@ use super::gossip::{Bus, introduction};
 use super::io::Action;
 use super::ownership::ByLog;
 use super::topology::Node;
+use super::topology::writers::declare_writer;
 use crate::base::{Millis, NodeId};
 use crate::shard::{
     self, Environment, FailoverAuthority, HardState, LeaderEligibility, Output, Peer, Reason,
 };
+
+declare_writer!(ShardBridge);
 
 /// The state machine's side of its exchange with the local shard member.
 #[derive(Clone, Debug, Default)]
@@ -52,7 +55,7 @@ impl Bridge {
     pub fn member_tick(&self, cx: &Context, log: &ByLog, wanted: usize) -> Option<shard::Input> {
         // Keep ticking after the guarantee is turned off, until the member has cleared its report.
         let is_in_use = cx.shard_hard_state().requires_quorum
-            || cx.standing.member.report.is_some()
+            || cx.member().report.is_some()
             || !cx.is_guarantee_off();
         (wanted > 0 || is_in_use || self.pending_move.is_some())
             .then(|| shard::Input::Tick(self.environment(cx, log, wanted)))
@@ -86,7 +89,9 @@ impl Bridge {
         let has_split_off = |node: &Node| {
             let other = cx.table.primary_of(node);
             other.is_voter()
-                || other.is_primary() && !other.claims_slots && !other.has(NodeFlags::FAILING)
+                || other.is_primary()
+                    && !other.gossip.claims_slots
+                    && !other.has(NodeFlags::FAILING)
         };
         let has_data_here = |node: &&Node| {
             in_shard(node) || node.shard.is_some() && node.shard == me.shard && !has_split_off(node)
@@ -139,10 +144,10 @@ impl Bridge {
         if is_unrestricted && output.report.is_none() && is_replica_with_setting(cx) {
             output.eligibility = LeaderEligibility::Ineligible;
         }
-        if cx.standing.member.eligibility != output.eligibility {
+        if cx.member().eligibility != output.eligibility {
             cx.refresh_state();
         }
-        if output.waiting_for != cx.standing.member.waiting_for {
+        if output.waiting_for != cx.member().waiting_for {
             match &output.waiting_for {
                 Some(missing) if cx.is_paused() => {
                     info!(lacks = missing, "manual failover: waiting for shard votes");
@@ -157,11 +162,11 @@ impl Bridge {
         let has_new_member = output.report.as_ref().is_some_and(|report| {
             output.leading.is_some() && !report.listed.iter().all(|id| cx.is_shard_member(*id))
         });
-        cx.standing.member = output;
+        *cx.standing.member_mut(KEY) = output;
         if has_new_member {
             introduction::send_contacts(cx, bus);
         }
-        let hard_state = &cx.standing.member.hard_state;
+        let hard_state = &cx.member().hard_state;
         if self.submitted.as_ref() != Some(hard_state) {
             let hard_state = hard_state.clone();
             self.submitted = Some(hard_state.clone());
@@ -199,7 +204,7 @@ pub struct PendingMove {
 /// Keeps a replica that wants the guarantee from being promoted until the member's next output.
 pub fn await_member_tick(cx: &mut Context) {
     if is_replica_with_setting(cx) {
-        cx.standing.member.eligibility = LeaderEligibility::Ineligible;
+        cx.standing.member_mut(KEY).eligibility = LeaderEligibility::Ineligible;
     }
 }
 
@@ -207,10 +212,10 @@ pub fn await_member_tick(cx: &mut Context) {
 /// heartbeat after a restart, this is assumed of members, or of all replicas if the member list is
 /// unknown.
 fn needs_shard_votes(cx: &Context, replica: &Node) -> bool {
-    if replica.has_sent_heartbeat {
+    if replica.gossip.has_sent_heartbeat {
         return replica.has(NodeFlags::SHARD_MESSAGES);
     }
-    let lacks_list = cx.standing.member.report.as_ref().is_none_or(|it| it.listed.is_empty());
+    let lacks_list = cx.member().report.as_ref().is_none_or(|it| it.listed.is_empty());
     cx.shard_hard_state().requires_quorum && (lacks_list || cx.is_shard_member(replica.id))
 }
 
@@ -229,7 +234,7 @@ fn is_replica_with_setting(cx: &Context) -> bool {
 
 /// Whether this replica has the shard votes it needs, if any. If not, the member campaigns.
 pub fn ensure_shard_votes(cx: &mut Context, is_forced: bool) -> bool {
-    let has = cx.standing.member.eligibility != LeaderEligibility::Ineligible;
+    let has = cx.member().eligibility != LeaderEligibility::Ineligible;
     if !has {
         cx.send_to_member(shard::Input::Campaign { is_forced });
     }

@@ -15,11 +15,12 @@ mod shards;
 mod sorted_nodes;
 pub mod state;
 pub mod view;
+pub mod writers;
 
 pub use self::announcement::{Announcement, Audience, EndpointType, Network};
 pub use self::import_state::{ImportState, ImportStates, slots_of};
 pub use self::node::{Address, LeaseGrant, Node, UNANSWERED_MAX};
-pub use self::node_table::NodeTable;
+pub use self::node_table::{NodeTable, OpenSlots};
 pub use self::set_slot::{Change, SetSlot, validate_set_slot};
 pub use self::state::{State, Why};
 pub use self::view::{ClusterView, NodeIndex, ViewNode};

@@ -53,17 +53,47 @@ impl Address {
     }
 }
 
-/// This node's knowledge of one node. The fields that gossip and the cron read for every node come
-/// first, and fit into three cache lines.
+/// The flags that the node table maintains. Gossip maintains the others.
+pub(super) const TABLE_FLAGS: NodeFlags = NodeFlags::MYSELF
+    .union(NodeFlags::PRIMARY)
+    .union(NodeFlags::REPLICA)
+    .union(NodeFlags::MIGRATE_TO);
+
+/// This node's knowledge of one node. Every component may read it. Only gossip may write `gossip`,
+/// only failover may write `failover`, and the other fields change through the table's methods.
+///
+/// The fields that gossip and the cron read for every node come first, and fit into three cache
+/// lines.
 #[derive(Clone, Debug, Default)]
 #[repr(C)]
 pub struct Node {
     pub id: NodeId,
-    pub flags: NodeFlags,
+    /// The flags among [`TABLE_FLAGS`].
+    pub role: NodeFlags,
     /// Set on a replica whose primary is known.
     pub primary: Option<NodeId>,
-    pub pong_received: Millis,
     pub slot_count: usize,
+    pub gossip: GossipState,
+    pub failover: FailoverState,
+    /// The shard ID. Unknown for nodes older than Redis 7.2.
+    pub shard: Option<ReplId>,
+    /// The version of its slot claims. A replica announces its primary's instead.
+    pub config_epoch: ConfigEpoch,
+    /// The slots it owns. [`super::node_table::NodeTable`] keeps this consistent with the slot map.
+    pub slots: SlotSet,
+    /// When the entry was created. The handshake timeout counts from here.
+    pub created: Millis,
+    /// When this node learned that the peer had become a primary.
+    pub promoted_at: Millis,
+}
+
+/// A node's addresses, links and health, and what its latest frames said.
+#[derive(Clone, Debug, Default)]
+#[repr(C)]
+pub struct GossipState {
+    /// The flags other than [`TABLE_FLAGS`].
+    pub flags: NodeFlags,
+    pub pong_received: Millis,
     /// The link opened by this node.
     pub outbound: Option<LinkId>,
     /// When the oldest unanswered PING was sent.
@@ -84,14 +114,6 @@ pub struct Node {
     /// The peer may be sent this node's `Announcement`. Cleared with the outbound link, because the
     /// peer may restart as a different server, such as Redis.
     pub reads_announcements: bool,
-    /// The shard ID. Unknown for nodes older than Redis 7.2.
-    pub shard: Option<ReplId>,
-    /// The version of its slot claims. A replica announces its primary's instead.
-    pub config_epoch: ConfigEpoch,
-    /// The slots it owns. [`super::node_table::NodeTable`] keeps this consistent with the slot map.
-    pub slots: SlotSet,
-    /// When the entry was created. The handshake timeout counts from here.
-    pub created: Millis,
     /// Send times of the unanswered pings on the outbound link, oldest first. Zero for pings that
     /// this node sent as a replica, because their answers grant no lease.
     pub unanswered: Vec<Millis>,
@@ -109,30 +131,51 @@ pub struct Node {
     pub failed_at: Millis,
     /// When it last announced its own FAIL, which a primary does after restarting without data.
     pub own_fail_at: Option<Millis>,
-    /// When this node learned that the peer had become a primary.
-    pub promoted_at: Millis,
-    /// When this node last voted for one of the peer's replicas. `voted_for` is that replica, with
-    /// the vote's epoch.
-    pub voted_at: Option<Millis>,
-    pub voted_for: Option<(NodeId, Epoch)>,
     pub replication_offset: u64,
-    /// Since when it has served slots without a working replica.
-    pub orphaned_since: Option<Millis>,
     /// The link opened by the peer.
     pub inbound: Option<LinkId>,
     /// An outbound connection attempt is in progress.
     pub connecting: bool,
 }
 
+/// What this node has done, or may do, about a primary's failure.
+#[derive(Clone, Debug, Default)]
+pub struct FailoverState {
+    /// When this node last voted for one of the peer's replicas. `voted_for` is that replica, with
+    /// the vote's epoch.
+    pub voted_at: Option<Millis>,
+    pub voted_for: Option<(NodeId, Epoch)>,
+    /// Since when it has served slots without a working replica.
+    pub orphaned_since: Option<Millis>,
+}
+
+impl GossipState {
+    /// Drops the failure reports that are older than `validity`.
+    pub fn drop_old_reports(&mut self, now: Millis, validity: Millis) {
+        self.failure_reports.retain(|_, at| now.since(*at) <= validity);
+    }
+
+    #[must_use]
+    pub fn is_handshake(&self) -> bool {
+        self.flags.contains(NodeFlags::HANDSHAKE)
+    }
+}
+
 impl Node {
     #[must_use]
     pub fn new(id: NodeId, flags: NodeFlags, now: Millis) -> Node {
-        Node { id, flags, created: now, ..Node::default() }
+        let gossip = GossipState { flags: flags - TABLE_FLAGS, ..GossipState::default() };
+        Node { id, role: flags & TABLE_FLAGS, gossip, created: now, ..Node::default() }
+    }
+
+    #[must_use]
+    pub fn flags(&self) -> NodeFlags {
+        self.role | self.gossip.flags
     }
 
     #[must_use]
     pub fn has(&self, flag: NodeFlags) -> bool {
-        self.flags.intersects(flag)
+        self.flags().intersects(flag)
     }
 
     #[must_use]
@@ -152,34 +195,31 @@ impl Node {
 
     #[must_use]
     pub fn is_handshake(&self) -> bool {
-        self.has(NodeFlags::HANDSHAKE)
+        self.gossip.is_handshake()
     }
 
     /// Clamps the timestamps to `now`, after a backward clock jump.
-    pub(in crate::cluster) fn rewind(&mut self, now: Millis) {
+    pub(super) fn rewind(&mut self, now: Millis) {
         let times = [
             &mut self.created,
-            &mut self.pong_received,
-            &mut self.data_received,
-            &mut self.lease_granted_at,
-            &mut self.failed_at,
+            &mut self.gossip.pong_received,
+            &mut self.gossip.data_received,
+            &mut self.gossip.lease_granted_at,
+            &mut self.gossip.failed_at,
         ];
         let optional = [
-            &mut self.ping_sent,
-            &mut self.healthy_at,
-            &mut self.voted_at,
-            &mut self.orphaned_since,
-            &mut self.met_at,
+            &mut self.gossip.ping_sent,
+            &mut self.gossip.healthy_at,
+            &mut self.failover.voted_at,
+            &mut self.failover.orphaned_since,
+            &mut self.gossip.met_at,
         ];
         let times = times.into_iter().chain(optional.into_iter().flatten());
-        let times = times.chain(&mut self.unanswered);
-        let times = times.chain(self.lease_grant.as_mut().map(|grant| &mut grant.at));
-        times.chain(self.failure_reports.values_mut()).for_each(|time| *time = (*time).min(now));
-    }
-
-    /// Drops the failure reports that are older than `validity`.
-    pub fn drop_old_reports(&mut self, now: Millis, validity: Millis) {
-        self.failure_reports.retain(|_, at| now.since(*at) <= validity);
+        let times = times.chain(&mut self.gossip.unanswered);
+        let times = times.chain(self.gossip.lease_grant.as_mut().map(|grant| &mut grant.at));
+        times
+            .chain(self.gossip.failure_reports.values_mut())
+            .for_each(|time| *time = (*time).min(now));
     }
 
     /// Whether it is a primary with slots. Only such nodes' votes and failure reports count.

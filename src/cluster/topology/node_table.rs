@@ -7,14 +7,18 @@
 //! - I4: a replica is not a primary.
 //! - I5: the primary of a node is a known node.
 //! - I6: a node has at most [`UNANSWERED_MAX`] unanswered pings.
+//! - I7: a node's role has only [`TABLE_FLAGS`], and its gossip state has none of them.
 //!
-//! The table only stores state: it makes no decisions and has no clock.
+//! The table only stores state: it makes no decisions and has no clock. It lends a part of its
+//! state only to that part's [writer](super::writers). The table itself touches those parts only to
+//! drop references to a removed node or an unassigned slot, and to clamp their times.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::import_state::ImportStates;
-use super::node::{Node, UNANSWERED_MAX};
+use super::node::{FailoverState, GossipState, Node, TABLE_FLAGS, UNANSWERED_MAX};
 use super::sorted_nodes::SortedNodes;
+use super::writers::{Failover, Gossip, Key, Ownership};
 use crate::base::{ConfigEpoch, Epoch, Millis, NodeId, Slot, SlotSet};
 use crate::cluster::frame::NodeFlags;
 
@@ -30,7 +34,13 @@ pub struct NodeTable {
     /// For each slot, whether its owner differs from that of the previous slot.
     begins_share: Box<[bool]>,
     /// Slots whose owner has stopped claiming them. Any other claim wins, whatever its epoch.
-    pub not_claimed: SlotSet,
+    not_claimed: SlotSet,
+    pub(super) open: OpenSlots,
+}
+
+/// The slots that this node's shard is migrating, in either direction.
+#[derive(Clone, Debug, Default)]
+pub struct OpenSlots {
     /// The MIGRATING slots of this node or its primary, each with its target.
     pub migrating: BTreeMap<Slot, NodeId>,
     /// The IMPORTING slots of this node or its primary, each with its source.
@@ -45,7 +55,7 @@ pub struct NodeTable {
 impl NodeTable {
     /// The node's `ip:port` for a log line. Empty if the node is unknown.
     pub(in crate::cluster) fn addr(&self, id: NodeId) -> String {
-        let address = self.get(id).map(|node| &node.address);
+        let address = self.get(id).map(|node| &node.gossip.address);
         address.map(|it| format!("{}:{}", it.ip, it.client_port(false))).unwrap_or_default()
     }
 
@@ -60,10 +70,7 @@ impl NodeTable {
             owner: vec![None; Slot::COUNT].into_boxed_slice(),
             begins_share: vec![false; Slot::COUNT].into_boxed_slice(),
             not_claimed: SlotSet::empty(),
-            migrating: BTreeMap::new(),
-            importing: BTreeMap::new(),
-            granted: SlotSet::empty(),
-            arriving: ImportStates::new(),
+            open: OpenSlots::default(),
         }
     }
 
@@ -72,7 +79,7 @@ impl NodeTable {
         &self.nodes[self.me]
     }
 
-    pub fn me_mut(&mut self) -> &mut Node {
+    pub(super) fn me_mut(&mut self) -> &mut Node {
         self.nodes.get_mut(self.me).expect("I1: this node is in its table")
     }
 
@@ -93,7 +100,7 @@ impl NodeTable {
         self.get(id).filter(|node| !node.is_handshake())
     }
 
-    pub fn get_mut(&mut self, id: NodeId) -> Option<&mut Node> {
+    pub(super) fn get_mut(&mut self, id: NodeId) -> Option<&mut Node> {
         self.nodes.get_mut(id)
     }
 
@@ -102,8 +109,38 @@ impl NodeTable {
         self.nodes.iter()
     }
 
-    pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut Node> {
+    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Node> {
         self.nodes.iter_mut()
+    }
+
+    pub fn gossip_mut(&mut self, id: NodeId, _: Key<Gossip>) -> Option<&mut GossipState> {
+        self.get_mut(id).map(|node| &mut node.gossip)
+    }
+
+    pub fn own_gossip_mut(&mut self, _: Key<Gossip>) -> &mut GossipState {
+        &mut self.me_mut().gossip
+    }
+
+    pub fn all_gossip_mut(&mut self, _: Key<Gossip>) -> impl Iterator<Item = &mut GossipState> {
+        self.iter_mut().map(|node| &mut node.gossip)
+    }
+
+    pub fn failover_mut(&mut self, id: NodeId, _: Key<Failover>) -> Option<&mut FailoverState> {
+        self.get_mut(id).map(|node| &mut node.failover)
+    }
+
+    #[must_use]
+    pub fn open(&self) -> &OpenSlots {
+        &self.open
+    }
+
+    pub fn open_mut(&mut self, _: Key<Ownership>) -> &mut OpenSlots {
+        &mut self.open
+    }
+
+    /// Clamps all timestamps to `now`, after a backward clock jump.
+    pub(in crate::cluster) fn rewind(&mut self, now: Millis) {
+        self.iter_mut().for_each(|node| node.rewind(now));
     }
 
     /// A copy of all IDs, for loops that modify nodes.
@@ -137,13 +174,13 @@ impl NodeTable {
         self.unassign_all(id);
         let removed = self.nodes.remove(id)?;
         for node in self.nodes.iter_mut() {
-            node.failure_reports.remove(&id);
+            node.gossip.failure_reports.remove(&id);
             if node.primary == Some(id) {
                 node.primary = None;
             }
         }
-        self.migrating.retain(|_, target| *target != id);
-        self.importing.retain(|_, source| *source != id);
+        self.open.migrating.retain(|_, target| *target != id);
+        self.open.importing.retain(|_, source| *source != id);
         Some(removed)
     }
 
@@ -209,10 +246,37 @@ impl NodeTable {
         let is_first = self.nodes.get(id).is_some_and(|node| node.slot_count == 0);
         let wants_replicas = is_first && self.is_replicated(|primary| primary != id);
         let node = self.nodes.get_mut(id).expect("only known nodes own slots");
-        node.flags.set(NodeFlags::MIGRATE_TO, wants_replicas || node.has(NodeFlags::MIGRATE_TO));
+        node.role.set(NodeFlags::MIGRATE_TO, wants_replicas || node.has(NodeFlags::MIGRATE_TO));
         node.slots.insert(slot);
         node.slot_count += 1;
         self.set_owner(slot, Some(id));
+    }
+
+    /// The slots whose owner has stopped claiming them.
+    #[must_use]
+    pub fn not_claimed(&self) -> &SlotSet {
+        &self.not_claimed
+    }
+
+    /// Records whether a slot's owner still claims it.
+    pub fn set_claimed(&mut self, slot: Slot, is_claimed: bool) {
+        match is_claimed {
+            true => self.not_claimed.remove(slot),
+            false => self.not_claimed.insert(slot),
+        }
+    }
+
+    /// Raises a node's config epoch to `epoch`, unless it is higher already.
+    pub fn raise_config_epoch(&mut self, id: NodeId, epoch: ConfigEpoch) {
+        if let Some(node) = self.get_mut(id) {
+            node.config_epoch = node.config_epoch.max(epoch);
+        }
+    }
+
+    /// Gives this node a new ID, and the config epoch 0.
+    pub(in crate::cluster) fn reset_identity(&mut self, id: NodeId) {
+        self.me_mut().config_epoch = ConfigEpoch(0);
+        self.rename(self.me, id);
     }
 
     /// Whether any primary that matches `wanted` has a replica.
@@ -228,7 +292,7 @@ impl NodeTable {
             self.nodes.iter().filter_map(|node| node.primary).collect();
         for node in self.nodes.iter_mut() {
             if primaries.contains(&node.id) || (is_replicated && node.is_voter()) {
-                node.flags |= NodeFlags::MIGRATE_TO;
+                node.role |= NodeFlags::MIGRATE_TO;
             }
         }
     }
@@ -240,8 +304,8 @@ impl NodeTable {
             let node = self.nodes.get_mut(id).expect("I2: owners are known");
             node.slots.remove(slot);
             node.slot_count -= 1;
-            if !self.migrating.is_empty() && id == self.served_by() {
-                self.migrating.remove(&slot);
+            if !self.open.migrating.is_empty() && id == self.served_by() {
+                self.open.migrating.remove(&slot);
             }
         }
         self.not_claimed.remove(slot);
@@ -296,7 +360,9 @@ impl NodeTable {
             assert_eq!(node.is_me(), node.id == self.me, "I1: {}", node.id);
             assert!(!(node.is_primary() && node.is_replica()), "I4: {}", node.id);
             assert!(node.primary.is_none_or(|id| self.get(id).is_some()), "I5: {}", node.id);
-            assert!(node.unanswered.len() <= UNANSWERED_MAX, "I6: {}", node.id);
+            assert!(node.gossip.unanswered.len() <= UNANSWERED_MAX, "I6: {}", node.id);
+            assert!(TABLE_FLAGS.contains(node.role), "I7: {}", node.id);
+            assert!(!TABLE_FLAGS.intersects(node.gossip.flags), "I7: {}", node.id);
         }
     }
 
@@ -336,16 +402,24 @@ impl NodeTable {
         self.node_count() >= LARGE_NODES_MIN
     }
 
-    /// Clears all slot migration state, when this node leaves its shard.
-    pub(in crate::cluster) fn forget_open_slots(&mut self) {
-        self.migrating.clear();
-        self.importing.clear();
-        self.granted = SlotSet::empty();
-        self.arriving.clear();
-    }
-
     /// The node that claims a slot in this node's slot map.
     pub(in crate::cluster) fn claimant_of(&self, slot: Slot) -> Option<&Node> {
         self.owner(slot).filter(|_| !self.not_claimed.contains(slot))
+    }
+}
+
+/// Unit tests build their scenarios by writing any field.
+#[cfg(test)]
+impl NodeTable {
+    pub fn edit(&mut self, id: NodeId) -> &mut Node {
+        self.get_mut(id).expect("a known node")
+    }
+
+    pub fn edit_me(&mut self) -> &mut Node {
+        self.me_mut()
+    }
+
+    pub fn edit_open(&mut self) -> &mut OpenSlots {
+        &mut self.open
     }
 }

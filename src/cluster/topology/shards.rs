@@ -1,8 +1,8 @@
-//! The shards in the node table. A *shard* is a primary with its replicas, which have one shard ID.
+//! The roles and shards in the node table. A *shard* is a primary with its replicas, which have one shard ID.
 
 use super::node::Node;
 use super::node_table::NodeTable;
-use crate::base::NodeId;
+use crate::base::{Millis, NodeId, ReplId};
 use crate::cluster::frame::NodeFlags;
 
 impl NodeTable {
@@ -24,6 +24,44 @@ impl NodeTable {
         self.iter().filter(is_candidate).max_by_key(newest).map(|node| node.id)
     }
 
+    pub(in crate::cluster) fn set_shard_id(&mut self, id: NodeId, shard: ReplId) {
+        if let Some(node) = self.get_mut(id) {
+            node.shard = Some(shard);
+        }
+    }
+
+    /// Gives a node that has completed its handshake the role that `flags` name.
+    pub(in crate::cluster) fn set_first_role(&mut self, id: NodeId, flags: NodeFlags) {
+        if let Some(node) = self.get_mut(id) {
+            node.role |= flags.role();
+        }
+    }
+
+    /// Makes a node a primary. If it replaces one, it becomes a target for replica migration.
+    pub(in crate::cluster) fn promote(&mut self, id: NodeId, now: Millis) {
+        let Some(node) = self.get_mut(id) else { return };
+        node.role -= NodeFlags::REPLICA;
+        node.role |= NodeFlags::PRIMARY;
+        node.promoted_at = now;
+        if node.primary.is_some() {
+            node.role |= NodeFlags::MIGRATE_TO;
+        }
+        self.attach(id, None);
+    }
+
+    /// Makes a node a replica without slots. [`NodeTable::attach`] then records its primary.
+    pub(in crate::cluster) fn demote(&mut self, id: NodeId) {
+        self.unassign_all(id);
+        let Some(node) = self.get_mut(id) else { return };
+        node.role -= NodeFlags::PRIMARY | NodeFlags::MIGRATE_TO;
+        node.role |= NodeFlags::REPLICA;
+    }
+
+    /// Keeps replica migration from giving this node a replica, after it has left its shard.
+    pub(in crate::cluster) fn stop_attracting_replicas(&mut self) {
+        self.me_mut().role -= NodeFlags::MIGRATE_TO;
+    }
+
     /// Sets or clears the primary of `id`, and updates MIGRATE_TO on the old and the new primary.
     pub(in crate::cluster) fn attach(&mut self, id: NodeId, primary: Option<NodeId>) {
         let shard = primary.and_then(|primary| self.get(primary)).and_then(|p| p.shard);
@@ -34,10 +72,10 @@ impl NodeTable {
             && self.replicas_of(before).next().is_none()
             && let Some(before) = self.get_mut(before)
         {
-            before.flags -= NodeFlags::MIGRATE_TO;
+            before.role -= NodeFlags::MIGRATE_TO;
         }
         if let Some(primary) = primary.and_then(|primary| self.get_mut(primary)) {
-            primary.flags |= NodeFlags::MIGRATE_TO;
+            primary.role |= NodeFlags::MIGRATE_TO;
         }
     }
 
@@ -50,7 +88,8 @@ impl NodeTable {
         };
         let mut has_changed = false;
         for replica in self.iter_mut().filter(is_other) {
-            (replica.shard, has_changed) = (Some(shard), true);
+            replica.shard = Some(shard);
+            has_changed = true;
         }
         has_changed
     }

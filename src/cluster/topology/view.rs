@@ -40,13 +40,13 @@ impl ViewNode {
     pub(in crate::cluster) fn of(node: &Node) -> ViewNode {
         ViewNode {
             id: node.id,
-            ip: node.address.ip.clone(),
-            hostname: node.hostname.clone(),
-            port: node.address.port,
-            tls_port: node.address.tls_port,
-            announcement: node.announcement.clone(),
+            ip: node.gossip.address.ip.clone(),
+            hostname: node.gossip.hostname.clone(),
+            port: node.gossip.address.port,
+            tls_port: node.gossip.address.tls_port,
+            announcement: node.gossip.announcement.clone(),
             failed: node.has(NodeFlags::FAIL),
-            is_suspected: node.flags.intersects(NodeFlags::FAILING),
+            is_suspected: node.flags().intersects(NodeFlags::FAILING),
             is_replica: node.is_replica(),
         }
     }

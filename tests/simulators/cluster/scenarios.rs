@@ -230,7 +230,7 @@ fn a_node_with_a_new_address_is_found_there() {
     world.run_until("the cluster converges", Millis::from_secs(20), World::has_converged);
     for node in [0, 2] {
         let entry = world.machine(node).table().get(world.id(1)).expect("known");
-        assert_eq!(entry.address.ip, "10.9.9.9");
+        assert_eq!(entry.gossip.address.ip, "10.9.9.9");
     }
 }
 
@@ -259,7 +259,7 @@ fn an_address_that_another_node_has_taken_is_corrected() {
     world.run_until("the cluster converges", Millis::from_secs(40), World::has_converged);
     for (node, id) in [(2, ids[0]), (3, ids[1])] {
         let entry = world.machine(0).table().get(id).expect("known");
-        assert_eq!(entry.address.ip, world.nodes[node].ip);
+        assert_eq!(entry.gossip.address.ip, world.nodes[node].ip);
     }
 }
 

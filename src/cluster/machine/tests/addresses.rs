@@ -51,7 +51,7 @@ fn an_address_changes_only_when_the_node_answers_at_the_new_one() {
     fixture.actions.clear();
     fixture.answers(link, 'b');
     let moved = fixture.node(id('b')).expect("known");
-    assert_eq!((moved.address.ip.as_str(), moved.outbound), ("10.0.9.2", Some(link)));
+    assert_eq!((moved.gossip.address.ip.as_str(), moved.gossip.outbound), ("10.0.9.2", Some(link)));
     assert!(matches!(fixture.actions[0], Action::Persist { .. }));
     assert!(
         fixture.actions.iter().any(|done| matches!(done, Action::CloseLink(it) if *it == known))
@@ -61,7 +61,7 @@ fn an_address_changes_only_when_the_node_answers_at_the_new_one() {
     fixture.actions.clear();
     let late = fixture.connected(id('b'), "10.0.0.2");
     assert!(matches!(fixture.actions[..], [Action::CloseLink(it)] if it == late));
-    assert_eq!(fixture.node(id('b')).and_then(|node| node.outbound), Some(link));
+    assert_eq!(fixture.node(id('b')).and_then(|node| node.gossip.outbound), Some(link));
 }
 
 #[test]
@@ -102,11 +102,15 @@ fn announced_addresses_and_ports_are_taken_at_once() {
     let header = Header { port: 7000, ..fixture.header_of('b') };
     fixture.receive(header, heartbeat(HeartbeatKind::Ping, vec![]));
     let node = fixture.node(id('b')).expect("known");
-    assert_eq!((node.address.port, node.outbound), (7000, Some(link)), "the bus link stays");
+    assert_eq!(
+        (node.gossip.address.port, node.gossip.outbound),
+        (7000, Some(link)),
+        "the bus link stays"
+    );
     let header = Header { ip: "b.example".to_owned(), ..fixture.header_of('b') };
     fixture.receive(header, heartbeat(HeartbeatKind::Ping, vec![]));
     let node = fixture.node(id('b')).expect("known");
-    assert_eq!((node.address.ip.as_str(), node.outbound), ("b.example", None));
+    assert_eq!((node.gossip.address.ip.as_str(), node.gossip.outbound), ("b.example", None));
     assert!(fixture.machine.saved_text().contains(" b.example:"));
 }
 

@@ -208,7 +208,8 @@ fn a_candidate_waits_for_links_to_all_voters() {
     let mut fixture = Fixture::with(AS_REPLICA, Settings::default());
     fixture.step(Input::Replication { offset: 0, data_age: TIMEOUT });
     fixture.ping_from('e', vec![]);
-    let link = fixture.machine.table().get(id('d')).and_then(|node| node.outbound).expect("open");
+    let link =
+        fixture.machine.table().get(id('d')).and_then(|node| node.gossip.outbound).expect("open");
     fixture.step(Input::Closed { link });
     fixture.actions.clear();
     let header = fixture.header_of('c');

@@ -109,9 +109,13 @@ fn a_silent_link_is_reopened_before_its_node_is_marked_pfail() {
             if *node == id('b') && ip == "10.0.0.2")
     };
     assert!(fixture.actions.iter().any(connects));
-    let pending = fixture.node(id('b')).and_then(|node| node.ping_sent);
+    let pending = fixture.node(id('b')).and_then(|node| node.gossip.ping_sent);
     fixture.connect(id('b'));
-    assert_eq!(fixture.node(id('b')).and_then(|node| node.ping_sent), pending, "still unanswered");
+    assert_eq!(
+        fixture.node(id('b')).and_then(|node| node.gossip.ping_sent),
+        pending,
+        "still unanswered"
+    );
 }
 
 #[test]
@@ -134,7 +138,7 @@ fn a_link_without_pongs_or_backlog_is_reopened_although_its_node_sends_pings() {
 fn a_paused_node_does_not_count_its_pause_as_its_peers_silence() {
     let mut fixture = Fixture::new();
     fixture.advance_clock(Millis(300), "");
-    let pending = fixture.node(id('b')).and_then(|node| node.ping_sent);
+    let pending = fixture.node(id('b')).and_then(|node| node.gossip.ping_sent);
     assert!(pending.is_some(), "an answer is awaited");
     fixture.now = fixture.now + Millis(30_000);
     fixture.step(Input::Tick);

@@ -99,7 +99,7 @@ fn replicas_of_other_primaries_are_not_asked_for_the_lease() {
     lease.detect_expiry(cx, fixture.now);
     lease.renew(cx, bus);
     let is_asked =
-        |peer| fixture.node(id(peer)).is_some_and(|it| it.ping_sent == Some(fixture.now));
+        |peer| fixture.node(id(peer)).is_some_and(|it| it.gossip.ping_sent == Some(fixture.now));
     assert_eq!(['b', 'c', 'd', 'e'].map(is_asked), [true, true, true, false]);
 }
 

@@ -14,8 +14,8 @@ fn a_node_without_a_record_of_a_group_replies_gone_only_to_a_probe_from_another_
     let (group, shards) = (GroupId::random(&mut rng), [(); 2].map(|()| ReplId::random(&mut rng)));
     for (shard, is_member, is_gone) in [(1, false, true), (0, false, false), (1, true, false)] {
         let mut fixture = Fixture::new();
-        fixture.machine.cx.table.me_mut().shard = Some(shards[0]);
-        fixture.machine.cx.table.get_mut(id('b')).expect("known").shard = Some(shards[shard]);
+        fixture.machine.cx.table.edit_me().shard = Some(shards[0]);
+        fixture.machine.cx.table.edit(id('b')).shard = Some(shards[shard]);
         let mut output = Output { is_persisted: true, ..Output::default() };
         output.hard_state.requires_quorum = is_member;
         output.hard_state.group.current = is_member.then_some(Group { id: group, is_active: true });
@@ -32,9 +32,10 @@ fn a_leader_without_slots_announces_itself_to_a_rival_while_it_ends_its_group() 
     let mut rng = Rng::from_seed(1);
     let (group, shard) = (GroupId::random(&mut rng), ReplId::random(&mut rng));
     let mut fixture = Fixture::with(&NODES.replace(" 0-99", ""), Settings::default());
-    fixture.machine.cx.table.me_mut().shard = Some(shard);
-    let rival = fixture.machine.cx.table.get_mut(id('b')).expect("known");
-    (rival.shard, rival.flags) = (Some(shard), rival.flags | NodeFlags::SHARD_MESSAGES);
+    fixture.machine.cx.table.edit_me().shard = Some(shard);
+    let rival = fixture.machine.cx.table.edit(id('b'));
+    rival.shard = Some(shard);
+    rival.gossip.flags |= NodeFlags::SHARD_MESSAGES;
     let term = Term::new(4, id('a'));
     let leading = Some(Leading { group: None, term, commit_offset: None });
     let mut output = Output { is_persisted: true, leading, ..Output::default() };
@@ -57,7 +58,7 @@ fn replica_of_a_failed_former_primary_is_electable_and_that_of_a_live_one_is_not
         }
         let (machine, shard) = (&mut fixture.machine, ReplId::random(&mut Rng::from_seed(1)));
         for node in ['a', 'b', 'e'] {
-            machine.cx.table.get_mut(id(node)).expect("known").shard = Some(shard);
+            machine.cx.table.edit(id(node)).shard = Some(shard);
         }
         let tick = machine.bridge.member_tick(&machine.cx, &machine.log, 1);
         let Some(crate::shard::Input::Tick(environment)) = tick else { panic!("a tick") };
@@ -72,8 +73,8 @@ fn replaced_primary_ignores_that_a_member_has_left_for_its_successor() {
     for (shard, is_admitted) in [(0, false), (1, true)] {
         let mut fixture = Fixture::with(&NODES.replace(" 0-99", ""), Settings::default());
         let cx = &mut fixture.machine.cx;
-        cx.table.me_mut().shard = Some(shards[0]);
-        cx.table.get_mut(id('b')).expect("known").shard = Some(shards[shard]);
+        cx.table.edit_me().shard = Some(shards[0]);
+        cx.table.edit(id('b')).shard = Some(shards[shard]);
         let kind = MessageKind::Gone { exit: Exit::Left, voted_term: None };
         let (member, gone) = (cx.table.get(id('e')), ShardMessage { group: Some(group), kind });
         assert_eq!(admits(cx, member.expect("known"), &gone), is_admitted);

@@ -29,7 +29,7 @@ fn an_unknown_node_gets_a_pong_but_joins_only_by_meet() {
     fixture.receive_on(out, header, heartbeat(HeartbeatKind::Pong, vec![]));
     assert!(fixture.node(guest).is_none());
     let joined = fixture.node(id('f')).expect("in");
-    assert_eq!((joined.address.ip.as_str(), joined.is_handshake()), ("10.0.0.6", false));
+    assert_eq!((joined.gossip.address.ip.as_str(), joined.is_handshake()), ("10.0.0.6", false));
 }
 
 const HEALTHY: NodeFlags = NodeFlags::PRIMARY;
@@ -90,7 +90,7 @@ fn gossip_adds_nodes_unless_they_are_blacklisted_or_have_no_address() {
     assert!(fixture.node(id('f')).is_none());
     let flags = HEALTHY | NodeFlags::FAIL | NodeFlags::MYSELF | NodeFlags::HANDSHAKE;
     fixture.ping_from('b', vec![gossip('f', flags)]);
-    assert_eq!(fixture.node(id('f')).map(|node| node.flags), Some(HEALTHY), "only its role");
+    assert_eq!(fixture.node(id('f')).map(|node| node.flags()), Some(HEALTHY), "only its role");
 
     fixture.machine.bus.ban(id('f'), fixture.now + Millis(500));
     fixture.machine.bus.remove_node(&mut fixture.machine.cx, id('f'));
@@ -152,10 +152,10 @@ fn names_are_stored_and_dropped_as_they_are_announced() {
         extensions: vec![Extension::Hostname("b.example".to_owned())],
     });
     fixture.receive(header, named);
-    assert_eq!(fixture.node(id('b')).map(|node| node.hostname.as_str()), Some("b.example"));
+    assert_eq!(fixture.node(id('b')).map(|node| node.gossip.hostname.as_str()), Some("b.example"));
     assert!(!fixture.has('b', NodeFlags::EXTENSIONS), "7.0 reads no more than that");
     fixture.ping_from('b', vec![]);
-    assert_eq!(fixture.node(id('b')).map(|node| node.hostname.as_str()), Some(""));
+    assert_eq!(fixture.node(id('b')).map(|node| node.gossip.hostname.as_str()), Some(""));
 }
 
 #[test]
@@ -184,7 +184,7 @@ fn a_second_link_of_a_peer_replaces_the_first() {
     let second = fixture.accept("10.0.0.2");
     let header = fixture.header_of('b');
     fixture.receive_on(second, header, heartbeat(HeartbeatKind::Ping, vec![]));
-    assert_eq!(fixture.node(id('b')).and_then(|node| node.inbound), Some(second));
+    assert_eq!(fixture.node(id('b')).and_then(|node| node.gossip.inbound), Some(second));
     assert!(
         fixture.actions.iter().any(|done| matches!(done, Action::CloseLink(it) if *it == first))
     );

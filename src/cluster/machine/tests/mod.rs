@@ -176,7 +176,7 @@ impl Fixture {
     }
 
     fn ip_of(&self, peer: NodeId) -> String {
-        self.node(peer).map(|node| node.address.ip.clone()).unwrap_or_default()
+        self.node(peer).map(|node| node.gossip.address.ip.clone()).unwrap_or_default()
     }
 
     fn node(&self, peer: NodeId) -> Option<&Node> {
@@ -344,7 +344,7 @@ fn a_full_send_buffer_ends_a_link() {
         |send_allocated| crate::cluster::link::LinkBuffers { send_allocated, send_used: 1 };
     fixture.step(Input::Buffers { link, buffers: buffers(100) });
     fixture.advance_clock(Millis(100), "");
-    assert!(fixture.node(id('b')).is_some_and(|node| node.outbound == Some(link)));
+    assert!(fixture.node(id('b')).is_some_and(|node| node.gossip.outbound == Some(link)));
     fixture.step(Input::Buffers { link, buffers: buffers(101) });
     fixture.actions.clear();
     fixture.advance_clock(Millis(100), "");

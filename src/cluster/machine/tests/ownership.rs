@@ -70,14 +70,14 @@ fn lost_slots_are_saved_published_and_dropped_in_that_order() {
 fn the_source_of_an_importing_slot_is_its_current_owner() {
     let mut fixture = Fixture::new();
     let slot = Slot::new(150).expect("a slot");
-    fixture.machine.cx.table.importing.insert(slot, id('b'));
+    fixture.machine.cx.table.edit_open().importing.insert(slot, id('b'));
     claim(&mut fixture, 'c', 1, slots(100..300));
     assert_eq!(fixture.owner(150), Some(id('b')), "an older claim");
-    assert_eq!(fixture.machine.cx.table.importing[&slot], id('b'));
+    assert_eq!(fixture.machine.cx.table.open().importing[&slot], id('b'));
     claim(&mut fixture, 'c', 9, slots(100..300));
     assert_eq!(fixture.owner(150), Some(id('c')));
     assert_eq!(fixture.owner(151), Some(id('c')));
-    assert_eq!(fixture.machine.cx.table.importing[&slot], id('c'));
+    assert_eq!(fixture.machine.cx.table.open().importing[&slot], id('c'));
 }
 
 #[test]
@@ -247,7 +247,7 @@ fn keys_found_after_loading_decide_about_unowned_slots() {
         .step(Input::Loaded { slots: [5, 150, 500].into_iter().filter_map(Slot::new).collect() });
     assert_eq!(fixture.owner(500), Some(id('a')));
     assert_eq!(fixture.owner(150), Some(id('b')));
-    let importing: Vec<_> = fixture.machine.table().importing.iter().collect();
+    let importing: Vec<_> = fixture.machine.table().open().importing.iter().collect();
     assert_eq!(importing, [(&Slot::new(150).expect("a slot"), &id('b'))]);
 }
 
@@ -258,7 +258,7 @@ fn keys_of_a_slot_lost_during_loading_are_deleted() {
     claim(&mut fixture, 'b', 9, slots(50..200));
     fixture.actions.clear();
     fixture.step(Input::Loaded { slots: slots(60..61) });
-    assert!(fixture.machine.table().importing.is_empty());
+    assert!(fixture.machine.table().open().importing.is_empty());
     let is_drop =
         |action: &Action| matches!(action, Action::DropSlotKeys(lost) if *lost == slots(60..61));
     assert!(fixture.actions.iter().any(is_drop));

@@ -19,7 +19,7 @@ impl Fixture {
     }
 
     fn ports_of(&self, peer: char) -> (u16, u16) {
-        let address = &self.node(id(peer)).expect("known").address;
+        let address = &self.node(id(peer)).expect("known").gossip.address;
         (address.port, address.tls_port)
     }
 }
@@ -57,7 +57,7 @@ fn outdated_link_is_used_until_its_replacement_is_open() {
     }
     assert!(matches!(fixture.actions[..], [Action::Reconnect { node, .. }] if node == id('b')));
     fixture.step(Input::ConnectFailed { node: id('b') });
-    assert_eq!(fixture.node(id('b')).and_then(|node| node.outbound), Some(old));
+    assert_eq!(fixture.node(id('b')).and_then(|node| node.gossip.outbound), Some(old));
 
     fixture.step(Input::Outdated { link: old });
     fixture.actions.clear();
@@ -68,5 +68,5 @@ fn outdated_link_is_used_until_its_replacement_is_open() {
     assert_eq!((closed, new), (old, link));
     assert_eq!(fixture.sent_on(&[link]).len(), 1);
     let node = fixture.node(id('b')).expect("known");
-    assert_eq!((node.outbound, node.unanswered.len()), (Some(link), 1));
+    assert_eq!((node.gossip.outbound, node.gossip.unanswered.len()), (Some(link), 1));
 }

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 
 use tracing::{info, warn};
 
-use super::ranges_for_log;
+use super::{KEY, ranges_for_log};
 use crate::base::{ConfigEpoch, Millis, NodeId, Slot, SlotSet};
 use crate::cluster::context::Context;
 use crate::cluster::frame::{Body, Header, NodeFlags};
@@ -60,7 +60,7 @@ impl ByEpoch {
     ) -> bool {
         let (my_id, my_primary) = (cx.my_id(), cx.table.primary_of(cx.table.me()).id);
         let Some(node) = cx.table.get(subject).filter(|it| !it.is_me()) else { return false };
-        if node.slots == *claims && cx.table.not_claimed.is_empty() {
+        if node.slots == *claims && cx.table.not_claimed().is_empty() {
             return false; // nearly every heartbeat
         }
         // Each pair of nodes has two links, so a later frame may have overtaken this one.
@@ -69,32 +69,29 @@ impl ByEpoch {
         let given = jobs.given_to(cx, subject, epoch);
         let (mut lost, mut moved, mut losers) =
             (SlotSet::empty(), SlotSet::empty(), BTreeSet::new());
-        for slot in slots_to_examine(claims, &node.slots, &cx.table.not_claimed) {
+        for slot in slots_to_examine(claims, &node.slots, &cx.table.not_claimed()) {
             let owner_id = cx.table.owner_id(slot);
             if is_stale && owner_id.is_some() {
                 continue;
             }
             if owner_id == Some(subject) {
-                match claims.contains(slot) {
-                    true => cx.table.not_claimed.remove(slot),
-                    false => cx.table.not_claimed.insert(slot),
-                }
+                cx.table.set_claimed(slot, claims.contains(slot));
                 continue;
             }
             let is_given = owner_id == Some(my_id) && given.contains(slot);
             if !is_given && cx.table.claimant_of(slot).is_some_and(|it| it.config_epoch >= epoch) {
                 continue;
             }
-            if let Some(source) = cx.table.importing.get_mut(&slot) {
+            if let Some(source) = cx.table.open_mut(KEY).importing.get_mut(&slot) {
                 // The source has been replaced, so the remaining keys come from the new owner.
                 *source = subject;
             }
             if owner_id == Some(my_primary) {
                 lost.insert(slot);
             }
-            let target = cx.table.migrating.get(&slot).copied().filter(|_| is_same_shard);
+            let target = cx.table.open().migrating.get(&slot).copied().filter(|_| is_same_shard);
             cx.table.assign(slot, subject);
-            cx.table.migrating.extend(target.map(|target| (slot, target)));
+            cx.table.open_mut(KEY).migrating.extend(target.map(|target| (slot, target)));
             losers.extend(owner_id);
             moved.insert(slot);
         }
@@ -175,11 +172,11 @@ impl ByEpoch {
         if !cx.table.me().is_primary() || cx.keeps_slots_in_log() {
             return;
         }
-        let arriving = slots_of(&cx.table.arriving);
+        let arriving = slots_of(&cx.table.open().arriving);
         let lost = std::mem::take(&mut self.lost_before);
         for slot in slots.iter().filter(|slot| !arriving.contains(*slot)) {
             match cx.table.owner_id(slot) {
-                _ if cx.table.importing.contains_key(&slot) => continue,
+                _ if cx.table.open().importing.contains_key(&slot) => continue,
                 Some(owner) if owner == me => continue,
                 Some(_) if lost.contains(slot) => {
                     cx.drop_keys([slot]);
@@ -192,7 +189,7 @@ impl ByEpoch {
                 Some(owner) => {
                     let number = slot.number();
                     warn!(slot = number, %owner, "keys in another node's slot: set to importing");
-                    cx.table.importing.insert(slot, owner);
+                    open_slots::set_importing(cx, slot, owner);
                 }
             }
             cx.save();
@@ -221,7 +218,7 @@ pub fn correct_stale_claim(cx: &mut Context, bus: &mut Bus, sender: NodeId, head
         let owner = cx.table.owner(slot)?;
         let beaten = owner.id != sender
             && owner.config_epoch > header.config_epoch
-            && !cx.table.not_claimed.contains(slot);
+            && !cx.table.not_claimed().contains(slot);
         beaten.then_some(owner)
     });
     let Some(winner) = winners.min_by_key(|owner| Some(owner.id) == header.primary) else {
@@ -230,7 +227,7 @@ pub fn correct_stale_claim(cx: &mut Context, bus: &mut Bus, sender: NodeId, head
     if winner.is_me() && cx.persisted.has_pending_claim() {
         return;
     }
-    let mut slots = winner.slots.without(&cx.table.not_claimed);
+    let mut slots = winner.slots.without(&cx.table.not_claimed());
     if winner.is_me() {
         slots = cx.without_given(slots);
     }

@@ -6,22 +6,16 @@ use super::open_slots;
 use crate::base::{ConfigEpoch, Epoch, NodeId, SlotSet};
 use crate::cluster::context::Context;
 use crate::cluster::frame::{Header, NodeFlags};
-use crate::cluster::gossip::lease_grant;
+use crate::cluster::gossip::{failure, lease_grant};
 use crate::cluster::topology::Node;
 
 /// Records that another node has become a primary.
 pub fn becomes_primary(cx: &mut Context, id: NodeId) {
     let addr = cx.table.addr(id);
-    let Some(node) = cx.table.get_mut(id) else { return };
+    let Some(node) = cx.table.get(id) else { return };
     info!(node = %id, %addr, "node changed role to primary");
-    node.flags -= NodeFlags::REPLICA;
-    node.flags |= NodeFlags::PRIMARY;
-    node.promoted_at = cx.now;
     let before = node.primary;
-    if before.is_some() {
-        node.flags |= NodeFlags::MIGRATE_TO; // it replaces a primary that had replicas
-    }
-    cx.table.attach(id, None);
+    cx.table.promote(id, cx.now);
     let has_failed = |id: &NodeId| cx.table.get(*id).is_some_and(|it| it.has(NodeFlags::FAIL));
     if let Some(before) = before.filter(has_failed) {
         open_slots::redirect_moves(cx, before, id);
@@ -41,7 +35,7 @@ pub fn slots_of_successor(
 ) -> Option<SlotSet> {
     let node = cx.table.get(old).filter(|node| node.is_voter())?;
     let was_its_replica = cx.table.get(new).is_some_and(|it| it.primary == Some(old));
-    let slots = || node.slots.intersection(&header.slots).without(&cx.table.not_claimed);
+    let slots = || node.slots.intersection(&header.slots).without(&cx.table.not_claimed());
     (was_its_replica && header.config_epoch > node.config_epoch).then(slots)
 }
 
@@ -54,9 +48,7 @@ pub fn accept_update(cx: &mut Context, subject: NodeId, config_epoch: ConfigEpoc
     if node.is_replica() {
         becomes_primary(cx, subject);
     }
-    if let Some(node) = cx.table.get_mut(subject) {
-        node.config_epoch = config_epoch;
-    }
+    cx.table.raise_config_epoch(subject, config_epoch);
     let epoch = Epoch(config_epoch.0).max(cx.current_epoch());
     cx.raise_epoch(epoch);
     true
@@ -82,16 +74,9 @@ pub fn predates_promotion(cx: &Context, node: &Node, primary: NodeId, header: &H
 pub fn becomes_replica(cx: &mut Context, sender: NodeId, primary: NodeId) {
     let addr = cx.table.addr(sender);
     info!(node = %sender, %addr, primary = %primary, "node changed role to replica");
-    cx.table.unassign_all(sender);
+    cx.table.demote(sender);
     lease_grant::release_lease_grants(cx, sender);
-    let node = cx.table.get_mut(sender).expect("the sender is known");
-    node.flags -= NodeFlags::PRIMARY | NodeFlags::MIGRATE_TO;
-    node.flags |= NodeFlags::REPLICA;
-    // A primary that announced its own failure has now been replaced. If FAIL stayed set until its
-    // next PONG and it were promoted before that, its slots would count as lost.
-    if node.own_fail_at.take().is_some() {
-        node.flags -= NodeFlags::FAIL;
-    }
+    failure::clear_announced_failure(cx, sender);
     cx.save();
     cx.refresh_state();
 }

@@ -22,6 +22,7 @@ use crate::cluster::frame::{Header, NodeFlags};
 use crate::cluster::gossip::Bus;
 use crate::cluster::io::Stage;
 use crate::cluster::jobs::Jobs;
+use crate::cluster::ownership::KEY;
 use crate::cluster::ownership::ranges_for_log;
 use crate::cluster::topology::Node;
 use crate::shard::slots::{Acquisition, Decision, OpenSlot, SlotEntry, SlotState};
@@ -226,10 +227,10 @@ impl ByLog {
         let update = |(slot, open): (&Slot, &OpenSlot)| {
             let (node, current) = match open {
                 OpenSlot::Migrating(node) => {
-                    (node, cx.table.migrating.get(slot).copied().map(OpenSlot::Migrating))
+                    (node, cx.table.open().migrating.get(slot).copied().map(OpenSlot::Migrating))
                 }
                 OpenSlot::Importing(node) => {
-                    (node, cx.table.importing.get(slot).copied().map(OpenSlot::Importing))
+                    (node, cx.table.open().importing.get(slot).copied().map(OpenSlot::Importing))
                 }
             };
             // A forgotten target's shard may still have keys, so its slot waits for an operator.
@@ -285,8 +286,10 @@ pub(super) fn copy_open_slots(cx: &mut Context, state: &SlotState) {
             OpenSlot::Migrating(_) => {}
         }
     }
-    if (&migrating, &importing) != (&cx.table.migrating, &cx.table.importing) {
-        (cx.table.migrating, cx.table.importing) = (migrating, importing);
+    if (&migrating, &importing) != (&cx.table.open().migrating, &cx.table.open().importing) {
+        let open = cx.table.open_mut(KEY);
+        open.migrating = migrating;
+        open.importing = importing;
         cx.save();
     }
 }
@@ -305,7 +308,7 @@ pub fn slots_without_target(cx: &Context) -> SlotSet {
     let is_hidden = |(slot, open): &(&Slot, &OpenSlot)| {
         matches!(open, OpenSlot::Migrating(_))
             && cx.table.me().slots.contains(**slot)
-            && !cx.table.migrating.contains_key(*slot)
+            && !cx.table.open().migrating.contains_key(*slot)
     };
     let open = cx.slot_state().into_iter().flat_map(|state| &state.open);
     open.filter(is_hidden).map(|(slot, _)| *slot).collect()

@@ -9,6 +9,7 @@ use crate::base::{ConfigEpoch, Millis, NodeId, Slot, SlotSet};
 use crate::cluster::context::Context;
 use crate::cluster::error::{AdminError, JobError};
 use crate::cluster::frame::TransferMessage;
+use crate::cluster::ownership::KEY;
 use crate::cluster::ownership::by_log;
 use crate::cluster::topology::Change;
 use crate::shard::slots::{Acquisition, OpenSlot, SlotEntry, TransferId};
@@ -255,7 +256,7 @@ impl ByLog {
                 (Wait::Guarantee { slot, source }, None)
                     if cx.slot_state().is_none() && self.may_import_from(cx, source) =>
                 {
-                    cx.table.importing.insert(slot, source);
+                    cx.table.open_mut(KEY).importing.insert(slot, source);
                     cx.save();
                     self.commands.reply(number, Ok(()));
                 }
@@ -277,7 +278,7 @@ impl ByLog {
         let (slots, bump) = (SlotSet::from_iter([slot]), state.open.contains_key(&slot));
         let assign = &[Step::Assign { slots: slots.clone(), bump }];
         // A slot has no owner in the slot map for a moment when its shard fails over.
-        let named = || cx.table.get(*cx.table.importing.get(&slot)?);
+        let named = || cx.table.get(*cx.table.open().importing.get(&slot)?);
         let owner = cx.table.owner(slot).or_else(named).filter(|_| !state.owned.contains(slot));
         let Some((source, epoch)) = owner.map(|node| (node.id, node.config_epoch)) else {
             // Add the slot only if the log owns it, or it is neither being imported nor requested.

@@ -32,6 +32,7 @@ use std::sync::Arc;
 use self::commands::Commands;
 use self::handover::Purpose;
 use self::source::OpenTransfer;
+use super::KEY;
 use crate::base::{JobId, Millis, NodeId, Slot, SlotSet};
 use crate::cluster::context::Context;
 use crate::cluster::frame::TransferMessage;
@@ -180,7 +181,7 @@ impl ByLog {
         status: SlotStatus,
     ) {
         let before = std::mem::replace(&mut self.status, status.clone());
-        cx.standing.slot_state.clone_from(&status.state);
+        cx.standing.set_slot_state(status.state.clone(), KEY);
         let address = |status: &SlotStatus| status.state.as_ref().map(Arc::as_ptr);
         let id = |status: &SlotStatus| status.state.as_ref().map(|state| state.id);
         let is_new_term = before.term != status.term;
@@ -277,8 +278,10 @@ impl ByLog {
             return;
         }
         let Some(group) = cx.member().active_group else { return };
-        let migrating = cx.table.migrating.iter().map(|(at, to)| (*at, OpenSlot::Migrating(*to)));
-        let importing = cx.table.importing.iter().map(|(at, of)| (*at, OpenSlot::Importing(*of)));
+        let migrating =
+            cx.table.open().migrating.iter().map(|(at, to)| (*at, OpenSlot::Migrating(*to)));
+        let importing =
+            cx.table.open().importing.iter().map(|(at, of)| (*at, OpenSlot::Importing(*of)));
         let (owned, open) = (me.slots.clone(), migrating.chain(importing).collect());
         tracing::info!(slots = owned.len(), "slot ownership is now recorded in the shard's log");
         let id = SlotLogId::random(&mut cx.rng);

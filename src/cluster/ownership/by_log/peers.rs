@@ -82,7 +82,7 @@ impl ByLog {
 /// Sends a transfer message on the outbound link to `to`, if there is one. `Bus::is_silent` needs
 /// no check: only a leader sends these messages, and it has finished loading.
 pub(super) fn send_message(cx: &mut Context, to: NodeId, message: TransferMessage) {
-    if let Some(link) = cx.table.get(to).and_then(|node| node.outbound) {
+    if let Some(link) = cx.table.get(to).and_then(|node| node.gossip.outbound) {
         let frame = Frame { header: send::header(cx), body: Body::Transfer(message) };
         cx.emit(Action::Send { link, frame: frame.encode() });
     }

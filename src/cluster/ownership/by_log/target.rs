@@ -40,7 +40,7 @@ impl ByLog {
         };
         cx.settings.replicas_to_ack == 0
             || status.is_guaranteed
-            || !cx.table.replicas_of(cx.my_id()).any(|node| can_be_member(node.flags))
+            || !cx.table.replicas_of(cx.my_id()).any(|node| can_be_member(node.flags()))
     }
 
     /// Whether this node, which keeps no slots in its log, may import a slot key by key. It would

@@ -31,8 +31,8 @@ impl ByLog {
         let Some(twin) = live_twin(cx).filter(|id| Some(*id) == known) else { return };
         let shard = ReplId::random(&mut cx.rng);
         warn!(node = %twin, %shard, "a separate shard has this shard's ID: taking a new one");
-        cx.table.me_mut().shard = Some(shard);
         let me = cx.my_id();
+        cx.table.set_shard_id(me, shard);
         cx.table.share_shard_id(me, false);
         cx.save_durably();
         bus.send_pongs(cx, |_| true);

@@ -192,10 +192,10 @@ vars currentEpoch 2 lastVoteEpoch 1
                 0 => saved.table.assign(slot, me),
                 1 => saved.table.assign(slot, other),
                 2 if saved.table.owner_id(slot) == Some(me) => {
-                    saved.table.migrating.insert(slot, other);
+                    saved.table.open.migrating.insert(slot, other);
                 }
                 3 if saved.table.owner_id(slot) == Some(other) => {
-                    saved.table.importing.insert(slot, other);
+                    saved.table.open.importing.insert(slot, other);
                 }
                 4 => {
                     saved.hard_state = HardState {

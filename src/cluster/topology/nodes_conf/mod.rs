@@ -110,12 +110,12 @@ pub(super) struct NodeStatus {
 impl NodeStatus {
     pub(super) fn of(table: &NodeTable, node: &Node) -> NodeStatus {
         NodeStatus {
-            flags: node.flags,
+            flags: node.flags(),
             primary: node.primary,
-            ping_sent: node.ping_sent.unwrap_or(Millis::ZERO),
-            pong_received: node.pong_received,
+            ping_sent: node.gossip.ping_sent.unwrap_or(Millis::ZERO),
+            pong_received: node.gossip.pong_received,
             config_epoch: table.primary_of(node).config_epoch,
-            is_connected: node.outbound.is_some() || node.is_me(),
+            is_connected: node.gossip.outbound.is_some() || node.is_me(),
         }
     }
 }
@@ -130,12 +130,12 @@ impl fmt::Display for NodeStatus {
 
 /// Appends a node's line of the file, ended by LF.
 fn push_line(out: &mut String, table: &NodeTable, node: &Node) {
-    let Address { ip, port, tls_port, bus_port } = &node.address;
-    let _ = write!(out, "{} {ip}:{port}@{bus_port},{}", node.id, node.hostname);
-    node.announcement.push_fields(out);
+    let Address { ip, port, tls_port, bus_port } = &node.gossip.address;
+    let _ = write!(out, "{} {ip}:{port}@{bus_port},{}", node.id, node.gossip.hostname);
+    node.gossip.announcement.push_fields(out);
     let _ = write!(out, ",tls-port={tls_port}");
-    if !node.nodename.is_empty() {
-        let _ = write!(out, ",nodename={}", node.nodename);
+    if !node.gossip.nodename.is_empty() {
+        let _ = write!(out, ",nodename={}", node.gossip.nodename);
     }
     if let Some(shard) = node.shard {
         let _ = write!(out, ",shard-id={shard}");
@@ -144,7 +144,7 @@ fn push_line(out: &mut String, table: &NodeTable, node: &Node) {
     if node.slot_count > 0 {
         // Omit slots that the node no longer claims. After a restart they would count as claimed
         // with its latest config epoch.
-        push_ranges(out, &ranges(&node.slots.without(&table.not_claimed)));
+        push_ranges(out, &ranges(&node.slots.without(&table.not_claimed())));
     }
     if node.is_me() {
         push_open_slots(out, table);
@@ -160,8 +160,8 @@ pub(super) fn push_ranges(out: &mut String, ranges: &[(Slot, Slot)]) {
 }
 
 pub(super) fn push_open_slots(out: &mut String, table: &NodeTable) {
-    let migrating = table.migrating.iter().map(|(slot, id)| (*slot, "->-", *id));
-    let importing = table.importing.iter().map(|(slot, id)| (*slot, "-<-", *id));
+    let migrating = table.open.migrating.iter().map(|(slot, id)| (*slot, "->-", *id));
+    let importing = table.open.importing.iter().map(|(slot, id)| (*slot, "-<-", *id));
     let mut open: Vec<(Slot, &str, NodeId)> = migrating.chain(importing).collect();
     open.sort_unstable_by_key(|(slot, ..)| *slot);
     for (slot, arrow, id) in open {

@@ -96,7 +96,7 @@ pub fn parse(text: &str, now: Millis, tls_bus: bool) -> Result<Option<Saved>, Co
         return Ok(None);
     }
     let mut table = build(lines, now, count)?;
-    table.arriving = vars.arriving;
+    table.open.arriving = vars.arriving;
     let current_epoch = Epoch(table.max_epoch(vars.current_epoch));
     let Vars { last_vote_epoch, hard_state, grants, bus_port, .. } = vars;
     Ok(Some(Saved { table, current_epoch, last_vote_epoch, hard_state, grants, bus_port }))
@@ -140,8 +140,8 @@ fn build(lines: Vec<Line>, now: Millis, count: usize) -> Result<NodeTable, ConfE
             free.into_iter().for_each(|slot| table.assign(slot, id));
         }
         if id == me {
-            table.migrating.extend(line.migrating);
-            table.importing.extend(line.importing);
+            table.open.migrating.extend(line.migrating);
+            table.open.importing.extend(line.importing);
         }
     }
     table.restore_migration_targets();
@@ -212,11 +212,11 @@ fn parse_line(
     }
     let ping: u64 = ping.parse().map_err(|_| ConfProblem::Number)?;
     let pong: u64 = pong.parse().map_err(|_| ConfProblem::Number)?;
-    node.ping_sent = (ping != 0).then_some(now);
-    node.pong_received = if pong == 0 { Millis::ZERO } else { now };
-    node.data_received = node.pong_received;
+    node.gossip.ping_sent = (ping != 0).then_some(now);
+    node.gossip.pong_received = if pong == 0 { Millis::ZERO } else { now };
+    node.gossip.data_received = node.gossip.pong_received;
     if flags.contains(NodeFlags::FAIL) {
-        node.failed_at = now;
+        node.gossip.failed_at = now;
     }
     let mut line = Line { number, node, slots: vec![], migrating: vec![], importing: vec![] };
     line.take_claims(config_epoch, slots.iter().copied())?;
@@ -253,7 +253,7 @@ fn parse_address(node: &mut Node, text: &str, tls_bus: bool) -> Result<(), ConfP
     if !is_ip_text(ip.as_bytes()) {
         return Err(ConfProblem::Address);
     }
-    node.hostname = parts.next().unwrap_or_default().to_owned();
+    node.gossip.hostname = parts.next().unwrap_or_default().to_owned();
     // A key names the other port. Redis 7.0 writes none, and its port is TLS if the bus is.
     let (mut other_port, mut is_tls_first) = (0, tls_bus);
     for pair in parts {
@@ -262,12 +262,13 @@ fn parse_address(node: &mut Node, text: &str, tls_bus: bool) -> Result<(), ConfP
             "tls-port" | "tcp-port" => {
                 (other_port, is_tls_first) = (number(value)?, key == "tcp-port");
             }
-            "nodename" => node.nodename = value.to_owned(),
+            "nodename" => node.gossip.nodename = value.to_owned(),
             "shard-id" => node.shard = Some(value.parse::<ReplId>().map_err(|_| ConfProblem::Id)?),
-            _ => node.announcement.read_field(key, value),
+            _ => node.gossip.announcement.read_field(key, value),
         }
     }
-    node.address = Address::from_wire(ip.to_owned(), port, other_port, bus_port, is_tls_first);
+    node.gossip.address =
+        Address::from_wire(ip.to_owned(), port, other_port, bus_port, is_tls_first);
     Ok(())
 }
 

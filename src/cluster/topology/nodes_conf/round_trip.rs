@@ -72,9 +72,10 @@ fn members(rng: &mut Rng) -> NodeTable {
     let mut table = NodeTable::new(NodeId::random(rng), NOW);
     (0..2).for_each(|_| table.insert(Node::new(NodeId::random(rng), NodeFlags::PRIMARY, NOW)));
     for node in table.iter_mut() {
-        (node.hostname, node.nodename) = (name(rng), name(rng));
-        node.address.ip = pick(rng, &["", "10.0.0.1", "fe80::1%eth0", "a_name.example"]).to_owned();
-        node.address.port = pick(rng, &[0, 6379, u16::MAX]);
+        (node.gossip.hostname, node.gossip.nodename) = (name(rng), name(rng));
+        node.gossip.address.ip =
+            pick(rng, &["", "10.0.0.1", "fe80::1%eth0", "a_name.example"]).to_owned();
+        node.gossip.address.port = pick(rng, &[0, 6379, u16::MAX]);
     }
     table
 }
@@ -89,11 +90,11 @@ fn state(rng: &mut Rng, mut table: NodeTable) -> Saved {
     let other = *ids.iter().find(|id| **id != me).expect("three nodes");
     for slot in scattered(rng).iter() {
         match table.owner_id(slot) == Some(me) {
-            true => table.migrating.insert(slot, other),
-            false => table.importing.insert(slot, other),
+            true => table.open.migrating.insert(slot, other),
+            false => table.open.importing.insert(slot, other),
         };
     }
-    table.arriving = moves(rng, other);
+    table.open.arriving = moves(rng, other);
     let current_epoch = Epoch(table.max_epoch(Epoch(counter(rng))));
     let (saved, grants) = (hard_state(rng, &ids), moves(rng, other));
     Saved {
@@ -109,7 +110,7 @@ fn state(rng: &mut Rng, mut table: NodeTable) -> Saved {
 fn text(saved: &Saved) -> String {
     let mut text = render(&saved.table, saved.current_epoch, saved.last_vote_epoch);
     add_hard_state(&mut text, &saved.hard_state);
-    add_moves(&mut text, &saved.table.arriving, &saved.grants);
+    add_moves(&mut text, &saved.table.open.arriving, &saved.grants);
     text
 }
 
@@ -117,7 +118,7 @@ fn expect_state(file: &str, expected: &Saved) {
     let loaded = parse(file, NOW, false).expect("the file loads").expect("a node");
     loaded.table.check();
     assert_eq!((&loaded.hard_state, &loaded.grants), (&expected.hard_state, &expected.grants));
-    assert_eq!(loaded.table.migrating, expected.table.migrating);
+    assert_eq!(loaded.table.open.migrating, expected.table.open.migrating);
     assert!(text(&loaded) == text(expected), "the loaded state differs");
 }
 

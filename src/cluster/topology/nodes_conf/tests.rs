@@ -42,10 +42,10 @@ fn a_file_of_redis_7_0_is_understood() {
     assert_eq!(primary.slot_count, 5461);
     assert_eq!(primary.config_epoch, ConfigEpoch(1));
     let third = saved.table.get(id("6a449c036183b0c3ebf6f978b89774b9c3140e5b")).expect("known");
-    assert_eq!(third.hostname, "node-two.example");
-    assert_eq!(third.address.ip, "127.0.0.1");
-    assert_eq!((third.address.port, third.address.bus_port), (27102, 42102));
-    assert_eq!((third.ping_sent, third.pong_received), (Some(NOW), NOW));
+    assert_eq!(third.gossip.hostname, "node-two.example");
+    assert_eq!(third.gossip.address.ip, "127.0.0.1");
+    assert_eq!((third.gossip.address.port, third.gossip.address.bus_port), (27102, 42102));
+    assert_eq!((third.gossip.ping_sent, third.gossip.pong_received), (Some(NOW), NOW));
 }
 
 #[test]
@@ -92,11 +92,11 @@ fn keys_of_later_versions_and_open_slots_round_trip() {
     let saved = parsed(&text);
     assert_eq!(saved.current_epoch, Epoch(4), "at least every config epoch");
     let me = saved.table.me();
-    assert_eq!(me.address.tls_port, 7);
-    assert_eq!(me.nodename, "vk1");
+    assert_eq!(me.gossip.address.tls_port, 7);
+    assert_eq!(me.gossip.nodename, "vk1");
     assert_eq!(me.shard.map(|shard| shard.to_string()), Some(shard));
-    assert_eq!(saved.table.importing.len() + saved.table.migrating.len(), 2);
-    assert_eq!(saved.table.get(id(&"a".repeat(40))).expect("known").address.ip, "::1");
+    assert_eq!(saved.table.open.importing.len() + saved.table.open.migrating.len(), 2);
+    assert_eq!(saved.table.get(id(&"a".repeat(40))).expect("known").gossip.address.ip, "::1");
 
     let written = render(&saved.table, saved.current_epoch, saved.last_vote_epoch);
     let expected = text
@@ -123,7 +123,7 @@ fn key_decides_which_port_comes_first_and_without_one_the_bus_does() {
     ] {
         let text = format!("{ID} 127.0.0.1:{address} myself,master - 0 0 0 connected\n");
         let saved = parse(&text, NOW, tls_bus).expect("valid").expect("not empty");
-        let found = &saved.table.me().address;
+        let found = &saved.table.me().gossip.address;
         assert_eq!((found.port, found.tls_port), ports, "{address} {tls_bus}");
         let expected = format!("{ID} 127.0.0.1:{}@17000,,tls-port={} ", ports.0, ports.1);
         assert!(render(&saved.table, Epoch(0), Epoch(0)).starts_with(&expected));
@@ -145,7 +145,11 @@ fn a_first_start_has_no_file_or_an_empty_one() {
         assert!(parse(text, NOW, false).expect("no error").is_none(), "{text:?}");
     }
     let old = format!("{ID} 1.2.3.4:6379 myself,master - 0 0 0 connected");
-    assert_eq!(parsed(&old).table.me().address.bus_port, 16379, "before bus ports were written");
+    assert_eq!(
+        parsed(&old).table.me().gossip.address.bus_port,
+        16379,
+        "before bus ports were written"
+    );
 }
 
 #[test]

@@ -59,13 +59,13 @@ impl NodeReport {
     fn of(table: &NodeTable, node: &Node) -> NodeReport {
         NodeReport {
             id: node.id,
-            address: node.address.clone(),
-            hostname: node.hostname.clone(),
-            announcement: node.announcement.clone(),
+            address: node.gossip.address.clone(),
+            hostname: node.gossip.hostname.clone(),
+            announcement: node.gossip.announcement.clone(),
             shard: node.shard,
             status: NodeStatus::of(table, node),
             slot_count: node.slot_count,
-            replication_offset: node.replication_offset,
+            replication_offset: node.gossip.replication_offset,
         }
     }
 

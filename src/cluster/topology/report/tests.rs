@@ -9,7 +9,7 @@ fn table() -> NodeTable {
          {b} 10.0.0.2:7001@17001,,tls-port=8001 slave {a} 0 0 1 connected\n"
     );
     let mut table = parse(&text, Millis(1), false).expect("valid").expect("not empty").table;
-    replica(&mut table).replication_offset = 1;
+    replica(&mut table).gossip.replication_offset = 1;
     table
 }
 
@@ -48,13 +48,16 @@ fn encoded_slots_are_reused_until_their_contents_change() {
             .encoded(Topic::Slots, Proto::Resp2, Audience::internal(false))
             .clone()
     };
-    assert_eq!(after(|table| replica(table).replication_offset = 2).as_ptr(), encoded.as_ptr());
+    assert_eq!(
+        after(|table| replica(table).gossip.replication_offset = 2).as_ptr(),
+        encoded.as_ptr()
+    );
     let changes: [fn(&mut NodeTable); 6] = [
-        |table| replica(table).replication_offset = 0,
-        |table| replica(table).flags |= NodeFlags::FAIL,
+        |table| replica(table).gossip.replication_offset = 0,
+        |table| replica(table).gossip.flags |= NodeFlags::FAIL,
         |table| replica(table).primary = None,
-        |table| replica(table).address.port = 1,
-        |table| replica(table).hostname = "b.example".to_owned(),
+        |table| replica(table).gossip.address.port = 1,
+        |table| replica(table).gossip.hostname = "b.example".to_owned(),
         |table| table.unassign(Slot::new(5).expect("a slot")),
     ];
     for change in changes {

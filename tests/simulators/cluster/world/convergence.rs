@@ -50,7 +50,7 @@ impl World {
             found.is_some_and(|node| self.nodes[node].ip == ip)
         };
         machine.is_ok()
-            && table.iter().all(|node| is_there(node.id, &node.address.ip))
+            && table.iter().all(|node| is_there(node.id, &node.gossip.address.ip))
             && ids == live
             && table.iter().all(|node| !node.has(unwell))
             && served == Slot::COUNT

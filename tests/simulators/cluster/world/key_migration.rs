@@ -273,7 +273,7 @@ impl World {
 
     /// A slot of this source that has no target, and that no node imports.
     fn abandoned_slot(&self, source: usize) -> Option<Slot> {
-        let imports = |node, slot| self.machine(node).table().importing.contains_key(&slot);
+        let imports = |node, slot| self.machine(node).table().open().importing.contains_key(&slot);
         let is_abandoned = |slot: &Slot| !self.running().into_iter().any(|it| imports(it, *slot));
         self.machine(source).slots_without_target().iter().find(is_abandoned)
     }

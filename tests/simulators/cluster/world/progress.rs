@@ -307,7 +307,7 @@ impl World {
         let table = self.machine(node).table();
         // Its log may own slots that the other half of a split shard claims.
         let has_others =
-            !table.importing.is_empty() || !self.machine(node).slot_conflicts().is_empty();
+            !table.open().importing.is_empty() || !self.machine(node).slot_conflicts().is_empty();
         self.slot_count(node) > 0 || table.me().is_primary() && has_others
     }
 

@@ -64,8 +64,8 @@ fn successors_continue_a_key_by_key_migration() {
     world.run(1000);
     world.fail_over(T, 0);
     world.run(1000);
-    assert_eq!(world.nodes[S2].machine.table().migrating.get(&slot(0)), Some(&id(T2)));
-    assert_eq!(world.nodes[T2].machine.table().importing.get(&slot(0)), Some(&id(S2)));
+    assert_eq!(world.nodes[S2].machine.table().open().migrating.get(&slot(0)), Some(&id(T2)));
+    assert_eq!(world.nodes[T2].machine.table().open().importing.get(&slot(0)), Some(&id(S2)));
     assert_eq!(set_slot(&mut world, T2, SetSlot::Node, T2), Some(Ok(())));
     assert_eq!(world.servers(0), [T2]);
 }
@@ -146,7 +146,7 @@ fn source_finds_the_successor_of_a_target_that_is_forgotten_at_once() {
     world.admin(S2, &Admin::Forget(id(T).to_string())).expect("a known node");
     world.fail_over(S, 0);
     world.run(500);
-    assert_eq!(world.nodes[S2].machine.table().migrating.get(&slot(0)), Some(&id(T2)));
+    assert_eq!(world.nodes[S2].machine.table().open().migrating.get(&slot(0)), Some(&id(T2)));
     assert_eq!(world.servers(0), [S2]);
 }
 
@@ -170,7 +170,10 @@ fn replica_takes_its_open_slots_from_the_log() {
     let mut world = World::new();
     let open_slots = |world: &World| {
         let (source, target) = (world.nodes[S2].machine.table(), world.nodes[T2].machine.table());
-        (source.migrating.get(&slot(0)).copied(), target.importing.get(&slot(0)).copied())
+        (
+            source.open().migrating.get(&slot(0)).copied(),
+            target.open().importing.get(&slot(0)).copied(),
+        )
     };
     // The replicas get no SETSLOT commands, as after a full sync.
     open(&mut world, S, T);
@@ -206,7 +209,7 @@ fn shards_with_one_id_exchange_no_slots_until_a_leader_has_taken_another() {
     let mut world = World::new();
     let shard = |world: &World, node: usize| world.nodes[node].machine.table().me().shard;
     let duplicate = shard(&world, S);
-    world.nodes[T].machine.context().table.me_mut().shard = duplicate;
+    world.nodes[T].machine.context().table.edit_me().shard = duplicate;
     world.run(1000);
     let refused = Err(JobError::SameShardId.into());
     assert_eq!(world.copy(S, T, 9), refused);
@@ -246,8 +249,10 @@ fn target_does_not_take_an_imported_slot_that_has_no_owner_in_its_slot_map() {
     [S, S2].into_iter().for_each(|node| world.nodes[node].is_isolated = true);
     let table = &mut world.nodes[T].machine.context().table;
     table.unassign_all(id(S));
-    let demoted = table.get_mut(id(S)).expect("a known node");
-    (demoted.flags, demoted.primary) = (NodeFlags::REPLICA, Some(id(S2)));
+    let demoted = table.edit(id(S));
+    demoted.role = NodeFlags::REPLICA;
+    demoted.gossip.flags = NodeFlags::empty();
+    demoted.primary = Some(id(S2));
     world.run(100);
     assert_eq!(set_slot(&mut world, T, SetSlot::Node, T), None);
     world.run(3100);
@@ -268,7 +273,7 @@ fn shard_changes_no_slots_outside_its_log_until_the_end_of_its_group_is_committe
     world.nodes[T].is_ending = false;
     world.run(200);
     assert_eq!(world.reply(T), Some(Ok(())));
-    assert_eq!(world.nodes[T].machine.table().importing.get(&slot(0)), Some(&id(S)));
+    assert_eq!(world.nodes[T].machine.table().open().importing.get(&slot(0)), Some(&id(S)));
 }
 
 #[test]
@@ -276,7 +281,7 @@ fn replica_that_is_loading_stays_a_member_when_its_primary_takes_a_new_shard_id(
     let mut world = World::new();
     let shard = |world: &World, node: usize| world.nodes[node].machine.table().me().shard;
     world.begin_loading(S2);
-    world.nodes[S].machine.context().table.me_mut().shard =
+    world.nodes[S].machine.context().table.edit_me().shard =
         Some("e".repeat(40).parse().expect("an ID"));
     world.run(1500);
     world.sync_replica(S);

@@ -331,11 +331,11 @@ fn messages_round_trip() {
 fn replica_keeps_the_import_for_which_only_its_primary_has_a_job() {
     let mut world = World::new();
     world.copy(S, T, 9).expect("a migration");
-    world.nodes[T2].machine.context().table.arriving =
-        world.nodes[T].machine.table().arriving.clone();
+    world.nodes[T2].machine.context().table.edit_open().arriving =
+        world.nodes[T].machine.table().open().arriving.clone();
     world.admin(PLAIN, &Admin::AddSlots(vec![slot(300)])).expect("a change of the view");
     world.run(1000);
-    assert_eq!(world.nodes[T2].machine.table().arriving.len(), 1);
+    assert_eq!(world.nodes[T2].machine.table().open().arriving.len(), 1);
 }
 
 #[test]

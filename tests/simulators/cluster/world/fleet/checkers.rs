@@ -431,7 +431,7 @@ impl Fleet {
         let is_address_known = |old: usize| {
             let entry = |node| world.machine(node).table().get(world.stored(old).me);
             let mut entries = world.running().into_iter().filter_map(entry);
-            entries.any(|it| it.address.ip == world.nodes[old].ip)
+            entries.any(|it| it.gossip.address.ip == world.nodes[old].ip)
         };
         let is_namesake = |old: usize, new: usize| match self.setup.has_hostnames {
             _ if old == new => true,

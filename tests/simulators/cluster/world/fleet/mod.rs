@@ -237,7 +237,7 @@ impl Fleet {
     fn delete_stray_keys(&mut self) {
         for node in self.world.running() {
             let table = self.world.machine(node).table();
-            let (me, importing) = (table.me(), table.importing.keys().copied().collect());
+            let (me, importing) = (table.me(), table.open().importing.keys().copied().collect());
             let stray: SlotSet = self.world.key_slots(node).union(&importing).without(&me.slots);
             let stray = stray.intersection(&self.world.plane.old_keys);
             let is_advised = self.status(node).local.verdict.reason.contains("--delete-stray-keys");
