@@ -24,7 +24,9 @@ BUFFER = bytearray(1 << 20)
 class Driver:
     """Runs one workload on one server, and checks that it does what it declares."""
 
-    def __init__(self, server: Server, workload: Workload, stack: contextlib.ExitStack) -> None:
+    def __init__(
+        self, server: Server, workload: Workload, depth: int, stack: contextlib.ExitStack
+    ) -> None:
         self.server, self.workload, self.operation = server, workload, workload.operation
         self.control = stack.enter_context(Client(server))
         self.connections = [stack.enter_context(Client(server)) for _ in range(CONNECTIONS)]
@@ -38,8 +40,8 @@ class Driver:
         self.fill()
         dump = self.control.call("DUMP", "k:0") if "{dump}" in self.operation.template else b""
         self.requests = workload.encode(self.operation.template, dump)
-        self.pipelines = pipelines(self.requests)
-        self.undo = pipelines(workload.encode(self.operation.undo))
+        self.pipelines = pipelines(self.requests, depth)
+        self.undo = pipelines(workload.encode(self.operation.undo), PIPELINE)
         self.needs_reset = bool(self.operation.undo or self.operation.rebuild or count)
         # The first batch differs from the others if it creates keys or replaces initial values.
         self.send(self.pipelines)
@@ -124,9 +126,9 @@ class Driver:
             raise BenchError(f"not steady on {self.server.name}: the replies or the keys changed")
 
 
-def pipelines(requests: list[bytes]) -> list[bytes]:
-    starts = range(0, len(requests), PIPELINE)
-    return [b"".join(requests[at : at + PIPELINE]) + END_REQUEST for at in starts]
+def pipelines(requests: list[bytes], depth: int) -> list[bytes]:
+    starts = range(0, len(requests), depth)
+    return [b"".join(requests[at : at + depth]) + END_REQUEST for at in starts]
 
 
 def skip_replies(client: Client) -> None:
@@ -155,14 +157,16 @@ def supports(server: Server, names: list[str]) -> bool:
         return all(client.call("COMMAND", "INFO", *(it.replace(" ", "|") for it in names)))
 
 
-def measure_workload(run: Run, servers: list[Server], workload: Workload, table: set[str]) -> Rounds:
+def measure_workload(
+    run: Run, servers: list[Server], workload: Workload, depth: int, table: set[str]
+) -> Rounds:
     names = command_names(workload, table)
     servers = [it for it in servers if it.name == OURS or supports(it, names)]
     if len(servers) < 2:
         raise BenchError("no peer has this command")
     rounds: Rounds = {server.name: [] for server in servers}
     with contextlib.ExitStack() as stack:
-        drivers = [Driver(server, workload, stack) for server in servers]
+        drivers = [Driver(server, workload, depth, stack) for server in servers]
         for number in range(run.rounds):
             for driver in rotated(drivers, number):
                 rounds[driver.server.name].append(driver.sample(SAMPLE_SECONDS * run.scale))
@@ -179,12 +183,13 @@ def measure(run: Run) -> Any:
     for options in dict.fromkeys(it.input.options for it in selected):
         with prepared_servers(run, options) as servers:
             for workload in (it for it in selected if it.input.options == options):
-                try:
-                    rows[workload.name] = measure_workload(run, servers, workload, table)
-                    progress(f"{tables.span([rows[workload.name]]):>7}  {workload.name}")
-                except BenchError as error:
-                    failures.append(f"{workload.name}: {error}")
-                    progress(f"FAILED {failures[-1]}")
+                for label, depth in run.depths(workload.name, PIPELINE).items():
+                    try:
+                        rows[label] = measure_workload(run, servers, workload, depth, table)
+                        progress(f"{tables.span([rows[label]]):>7}  {label}")
+                    except BenchError as error:
+                        failures.append(f"{label}: {error}")
+                        progress(f"FAILED {failures[-1]}")
     if failures:
         raise BenchError("\n".join([f"{len(failures)} workloads failed", *failures]))
     return {"rows": rows}

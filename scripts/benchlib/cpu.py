@@ -50,8 +50,22 @@ def sample(server: Server, keys: int, pipeline: int, requests: int, command: lis
     return (cpu_ns(server) - before) / requests
 
 
+def selected_cases(run: Run) -> list[tuple[str, int, int, list[str]]]:
+    cases = [it for it in CASES if run.selects(it[0])]
+    if run.pipelines:
+        cases = [
+            (row, depth, requests * min(depth, 8) // 8, command)
+            for label, default, requests, command in cases
+            if default > 1
+            for row, depth in run.depths(label, default).items()
+        ]
+    if not cases:
+        raise BenchError(f"no command's label contains {run.only!r}")
+    return cases
+
+
 def measure(run: Run) -> Any:
-    keys = run.scaled(1_000_000, 1000)
+    keys, cases = run.key_count(1_000_000, 1000), selected_cases(run)
     rows: dict[str, Rounds] = {}
     with run.servers(core=SERVER_CORE) as servers:
         for server in servers:
@@ -60,7 +74,7 @@ def measure(run: Run) -> Any:
                 client.call("SCRIPT", "LOAD", GET_AND_SET)
         for number in range(run.rounds):
             progress(f"cpu: round {number + 1}")
-            for label, pipeline, requests, command in CASES:
+            for label, pipeline, requests, command in cases:
                 for server in rotated(servers, number):
                     spent = sample(server, keys, pipeline, run.scaled(requests, 1600), command)
                     tables.record(rows, server.name, {label: spent})

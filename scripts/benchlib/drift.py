@@ -49,7 +49,7 @@ def measure(run: Run) -> Any:
     options = f"--maxmemory {limit} --maxmemory-policy allkeys-random"
     ticks, rng = seconds * TICKS_PER_SECOND, random.Random(1)
     with contextlib.ExitStack() as stack:
-        names = {OURS: OURS, peer: peer, defragmenting: peer}
+        names = {OURS: OURS, peer: peer, defragmenting: peer} | {it: it for it in run.against}
         servers = {it: stack.enter_context(run.server(name, options)) for it, name in names.items()}
         clients = {it: stack.enter_context(Client(server)) for it, server in servers.items()}
         clients[defragmenting].call("CONFIG", "SET", *PEER_DEFRAG.split())

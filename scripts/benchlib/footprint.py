@@ -7,24 +7,35 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
-from . import lengths, tables
+from . import tables
 from .client import BenchError, Client
 from .run import MB, OURS, Rounds, Run, Section, progress, resident_bytes
+from .server import Server, request
 
 # The peers do not defragment by default. These settings make them start early and work quickly.
 PEER_DEFRAG = "activedefrag yes active-defrag-ignore-bytes 10mb active-defrag-cycle-min 25"
 REST_SECONDS = 25
+FILL_BATCH = 100_000
+
+
+def fill(server: Server, keys: int, length: int, expires: bool) -> None:
+    """Sets keys of 16 bytes, in batches so that this process does not hold all requests at once."""
+    ttl = ["EX", "1000000"] if expires else []
+    front, back = request(["SET", "key:000000000000", "v" * length, *ttl]).split(b"000000000000")
+    for start in range(0, keys, FILL_BATCH):
+        numbers = range(start, min(start + FILL_BATCH, keys))
+        server.load([b"%b%012d%b" % (front, it, back) for it in numbers])
 
 
 def measure_keys(run: Run) -> Any:
-    keys = run.scaled(1_000_000, 10_000)
+    keys = run.key_count(1_000_000, 10_000)
     rows: dict[str, Rounds] = {}
     cases = [(length, False) for length in (8, 32, 64, 100, 200, 500)] + [(64, True), (200, True)]
     for length, expires in cases:
         for name in run.templates:
             with run.server(name) as server:
                 before = server.rss()
-                lengths.fill(server, keys, length, expires)
+                fill(server, keys, length, expires)
                 label = f"{length} bytes{', with a TTL' if expires else ''}"
                 tables.record(rows, name, {label: (server.rss() - before) / keys})
     return {"keys": keys, "rows": rows}
@@ -148,6 +159,17 @@ def resident_mb(run: Run, shape: Shape, name: str) -> float:
         return resident_bytes(server) / MB
 
 
+def resident_mb_if_supported(run: Run, shape: Shape, name: str) -> float | None:
+    """None if a server of `--against` fails, because it may lack a command or `activedefrag`."""
+    try:
+        return resident_mb(run, shape, name)
+    except BenchError as error:
+        if name not in run.against:
+            raise
+        progress(f"shapes: {shape.label}: {error}")
+        return None
+
+
 def measure_shapes(run: Run) -> Any:
     rows: dict[str, Rounds] = {}
     selected = [it for it in SHAPES if run.selects(it.label)]
@@ -155,8 +177,8 @@ def measure_shapes(run: Run) -> Any:
         raise BenchError(f"no dataset's label contains {run.only!r}")
     with ThreadPoolExecutor(len(run.templates)) as pool:
         for shape in selected:
-            sizes = pool.map(partial(resident_mb, run, shape), run.templates)
-            rows[shape.label] = {name: [size] for name, size in zip(run.templates, sizes)}
+            sizes = pool.map(partial(resident_mb_if_supported, run, shape), run.templates)
+            rows[shape.label] = {name: [size] for name, size in zip(run.templates, sizes) if size}
             progress(f"shapes: {tables.span([rows[shape.label]])} {shape.label}")
     return {"rows": rows}
 
@@ -177,9 +199,10 @@ def render_shapes(data: Any) -> list[str]:
 
 def headline_shapes(data: Any) -> str:
     rows = data["rows"]
+    larger = sum(it > 1 for it in tables.ratios(rows.values()))
     return (
         f"{mean_ratio(data):.2f} of the better peer's, as the geometric mean of {len(rows)} "
-        f"datasets ({tables.span(rows.values())})"
+        f"datasets ({tables.span(rows.values())}); {larger} of the {len(rows)} are above 1.0"
     )
 
 

@@ -9,10 +9,17 @@ import random
 import subprocess
 import sys
 
-from .goals import WORKLOADS
-from .load import CLIENTS, VALUE
+from .load import CLIENTS, MEMBER, STRINGS, VALUE, Workload
 from .server import Server, request
 
+WORKLOADS = {
+    **STRINGS,
+    "LPUSH": Workload(["LPUSH", "list", MEMBER]),
+    "RPOP": Workload(["RPOP", "list"]),
+    "SADD": Workload(["SADD", "set", MEMBER]),
+    "ZADD": Workload(["ZADD", "zset", "__rand_int__", MEMBER]),
+    "LRANGE 0 99": Workload(["LRANGE", "list", "0", "99"]),
+}
 KEYS = 20_000
 # How often each connection sends a pipeline; the first ones are not counted.
 WARM, COUNTED = 2, 6

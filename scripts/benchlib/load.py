@@ -1,4 +1,4 @@
-"""CPU time per request under redis-benchmark, for strings, collections and scripts."""
+"""CPU time per request under redis-benchmark, for strings; and the scripts that sections share."""
 
 import hashlib
 import random
@@ -6,7 +6,7 @@ import statistics
 import subprocess
 import sys
 
-from .server import LOAD_CORE, Server, pinned, request
+from .server import LOAD_CORE, pinned, request
 
 KEYS = 1_000_000
 CLIENTS = 50
@@ -16,12 +16,10 @@ MEMBER = "mbr:__rand_int__"
 
 
 class Workload:
-    """What redis-benchmark sends. `__rand_int__` becomes twelve digits below KEYS. `fresh` names a
-    key that is removed before every run, so that a run starts from nothing."""
+    """What redis-benchmark sends. `__rand_int__` becomes twelve digits below KEYS."""
 
-    def __init__(self, words, fresh=None, scale=1.0):
+    def __init__(self, words, scale=1.0):
         self.words = words
-        self.fresh = fresh
         self.scale = scale
 
 
@@ -31,21 +29,6 @@ STRINGS = {
     "INCR": Workload(["INCR", "cnt:__rand_int__"]),
     "HSET": Workload(["HSET", "hsh:__rand_int__", "field", VALUE]),
     "MSET(10)": Workload(["MSET"] + ["key:__rand_int__", VALUE] * 10, scale=0.2),
-}
-COLLECTIONS = {
-    "LPUSH": Workload(["LPUSH", "list", MEMBER]),
-    "RPOP": Workload(["RPOP", "list"]),
-    "LRANGE 0 99": Workload(["LRANGE", "list", "0", "99"], scale=0.2),
-    "HSET, new": Workload(["HSET", "hash:new", "fld:__rand_int__", VALUE], fresh="hash:new"),
-    "HSET, there": Workload(["HSET", "hash", "fld:__rand_int__", VALUE]),
-    "HSET, small": Workload(["HSET", "sml:__rand_int__", "field:3", "w" * 16]),
-    "SADD, new": Workload(["SADD", "set:new", MEMBER], fresh="set:new"),
-    "SADD, there": Workload(["SADD", "set", MEMBER]),
-    "ZADD, new": Workload(["ZADD", "zset:new", "__rand_int__", MEMBER], fresh="zset:new"),
-    "ZADD, there": Workload(["ZADD", "zset", "__rand_int__", MEMBER]),
-    "ZRANK": Workload(["ZRANK", "zset", MEMBER]),
-    "ZRANGE 0 99": Workload(["ZRANGE", "zset", "0", "99"], scale=0.2),
-    "XADD": Workload(["XADD", "stream", "*", "field", VALUE], fresh="stream"),
 }
 GET_AND_SET = """
 local value = redis.call('GET', KEYS[1])
@@ -64,7 +47,6 @@ redis.call('HSET', KEYS[1], 'tokens', tostring(tokens), 'at', ARGV[1])
 redis.call('EXPIRE', KEYS[1], 3600)
 return {passes and 1 or 0, tostring(tokens)}
 """
-NO_CALLS = "return tonumber(ARGV[1]) + #KEYS[1]"
 # About a millisecond.
 COMPUTES = "local sum = 0 for n = 1, 60000 do sum = sum + n % 7 end return sum"
 
@@ -73,11 +55,6 @@ def evalsha(script, *words):
     return ["EVALSHA", hashlib.sha1(script.encode()).hexdigest(), "1", *words]
 
 
-SCRIPTS = {
-    "GET and SET": Workload(evalsha(GET_AND_SET, "key:__rand_int__", VALUE), scale=0.5),
-    "token bucket": Workload(evalsha(TOKEN_BUCKET, "bkt:__rand_int__", "17", "10"), scale=0.3),
-    "no calls": Workload(evalsha(NO_CALLS, "key:__rand_int__", "5"), scale=0.5),
-}
 REQUESTS = {1: 150_000, 16: 1_000_000, 64: 2_000_000}
 
 
@@ -99,40 +76,11 @@ def fill_strings(server):
     return bytes_per_key
 
 
-def fill_scripts(server):
-    """The keys of strings, and the scripts."""
-    server.load([request(["SET", f"key:{n:012}", VALUE]) for n in shuffled()])
-    for script in (GET_AND_SET, TOKEN_BUCKET, NO_CALLS):
-        server.call("SCRIPT", "LOAD", script)
-
-
-def fill_collections(server):
-    """One list, hash, set and sorted set of a million elements, and a million hashes of five."""
-    order = shuffled()
-    score = random.Random(2)
-    server.load([request(["RPUSH", "list", f"mbr:{n:012}"]) for n in order])
-    server.load([request(["HSET", "hash", f"fld:{n:012}", VALUE]) for n in order])
-    server.load([request(["SADD", "set", f"mbr:{n:012}"]) for n in order])
-    zadds = (["ZADD", "zset", str(score.randrange(KEYS)), f"mbr:{n:012}"] for n in order)
-    server.load([request(words) for words in zadds])
-    server.load([request(small_hash(n)) for n in order])
-
-
-def small_hash(number):
-    """A hash of five fields, each with sixteen bytes."""
-    fields = [word for n in range(1, 6) for word in (f"field:{n}", "v" * 16)]
-    return ["HSET", f"sml:{number:012}"] + fields
-
-
 def run(server, workload, pipeline, requests):
-    """One load run; returns (CPU ns per request, requests per second, p99 in ms, turns on a
-    core per request)."""
-    if workload.fresh:
-        server.call("UNLINK", workload.fresh)
-        server.wait_until_idle()
+    """One load run; returns (CPU ns per request, requests per second, p99 in ms)."""
     command = ["redis-benchmark", "-p", server.port, "-c", CLIENTS, "-P", pipeline]
     command += ["-n", requests, "-r", KEYS, "--csv"] + workload.words
-    before, turns = server.cpu_ns(), server.turns()
+    before = server.cpu_ns()
     output = subprocess.run(
         pinned(LOAD_CORE, [str(word) for word in command]),
         capture_output=True,
@@ -145,7 +93,7 @@ def run(server, workload, pipeline, requests):
     rows = [row for row in rows if len(row) > 6 and row[0] != "test"]
     if output.returncode != 0 or not rows:
         sys.exit(f"redis-benchmark failed on {server.name}:\n{output.stdout}{output.stderr}")
-    return spent / requests, float(rows[-1][1]), float(rows[-1][6]), (server.turns() - turns) / requests
+    return spent / requests, float(rows[-1][1]), float(rows[-1][6])
 
 
 def measure(servers, workloads, cells, rounds, scale):
@@ -166,27 +114,6 @@ def measure(servers, workloads, cells, rounds, scale):
                     file=sys.stderr,
                 )
     return results
-
-
-def scaling(template, rounds):
-    """What a second worker does for scripts that compute; the lines that say so."""
-    workloads = {"computes": Workload(evalsha(COMPUTES, "key:__rand_int__"), scale=0.02)}
-    servers = []
-    try:
-        for count in ("1", "2"):
-            servers.append(Server(count, f"{template} --worker-threads {count}", core=None))
-            servers[-1].call("SCRIPT", "LOAD", COMPUTES)
-        cell = measure(servers, workloads, [("computes", 1)], rounds, 1)["computes", 1]
-    finally:
-        for server in servers:
-            server.stop()
-    one, two = (median(cell[count], 1) for count in ("1", "2"))
-    return [
-        f"Scripts that compute for {median(cell['1'], 0) / 1e6:.1f} ms each, on random slots, the server not pinned: "
-        f"{one:,.0f} a second with one worker,",
-        f"{two:,.0f} with two, ratio **{ratio(cell['2'], cell['1'], 1):.2f}**.",
-        "",
-    ]
 
 
 def table(results, ours, other):

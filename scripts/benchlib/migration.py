@@ -17,7 +17,7 @@ import time
 from .failover import bulk, key_between, reshard, until
 from .server import LOAD_CORE, SERVER_CORE, Server, request
 
-KEYS, VALUE_BYTES = 2_000_000, 1000
+VALUE_BYTES = 1000
 MEMBERS = 10_000_000
 HALF = 8192
 ASK_EVERY = 0.0005
@@ -59,13 +59,13 @@ class Pair:
         self.staying.reverse()
 
 
-def fill_strings(node, scale):
+def fill_strings(node, keys):
     """Values that cannot be compressed. Keys of the last slot are refused, and not missed."""
     value = random.Random(1).randbytes(VALUE_BYTES)
     front, back = request(["SET", "key:000000000000", value]).split(b"000000000000")
     with node.connect() as link:
         replies = link.makefile("rb")
-        for start in range(0, int(KEYS * scale), 1000):
+        for start in range(0, keys, 1000):
             link.sendall(b"".join(b"%b%012d%b" % (front, start + n, back) for n in range(1000)))
             for _ in range(1000):
                 replies.readline()
@@ -143,21 +143,16 @@ def one_round(pair):
     return figures
 
 
-def measure(templates, fill, rounds, scale):
-    """The lines of a table with a column for each server."""
+def measure_large_key(name, template, rounds, scale):
+    """The lines of a table about the move of one large sorted set."""
     results = {}
     with contextlib.ExitStack() as stack:
-        pairs = {name: Pair(name, template, stack) for name, template in templates}
-        for pair in pairs.values():
-            fill(pair.nodes[0], scale)
+        pair = Pair(name, template, stack)
+        fill_sorted_set(pair.nodes[0], scale)
         for _ in range(rounds):
-            for name, pair in pairs.items():
-                figures = one_round(pair)
-                print(f"{name:14}", *(f"{it:7.2f}" for it in figures.values()), file=sys.stderr)
-                for what, figure in figures.items():
-                    results.setdefault(what, {}).setdefault(name, []).append(figure)
-    lines = [f"| | {' | '.join(pairs)} |", "|---" * (len(pairs) + 1) + "|"]
-    for what, row in results.items():
-        cells = " | ".join(f"{statistics.median(figures):.2f}" for figures in row.values())
-        lines.append(f"| {what} | {cells} |")
-    return lines + [""]
+            figures = one_round(pair)
+            print(f"{name:14}", *(f"{it:7.2f}" for it in figures.values()), file=sys.stderr)
+            for what, figure in figures.items():
+                results.setdefault(what, []).append(figure)
+    rows = [f"| {what} | {statistics.median(figures):.2f} |" for what, figures in results.items()]
+    return [f"| | {name} |", "|---|---|", *rows, ""]

@@ -1,6 +1,7 @@
 """Short measurements of a snapshot, a failover and a slot migration."""
 
 import contextlib
+import pathlib
 import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -10,7 +11,6 @@ from . import failover, migration, probe, tables
 from .client import BenchError, Client
 from .cpu import KEY, load_command
 from .load import VALUE
-from .persistence import family_rss
 from .run import MB, Rounds, Run, Section, progress, rotated
 from .server import Server
 
@@ -19,17 +19,29 @@ NODE_TIMEOUT_MS = 1000
 FIRST_WRITE = "from the kill to the first acknowledged write, ms"
 
 
+def proportional_bytes(pid: int) -> int:
+    """The proportional set size of a process and its children, so a shared page counts once."""
+    total = 0
+    children = pathlib.Path(f"/proc/{pid}/task/{pid}/children").read_text().split()
+    for process in [str(pid), *children]:
+        # A child can exit at any moment.
+        with contextlib.suppress(OSError):
+            rollup = pathlib.Path(f"/proc/{process}/smaps_rollup").read_text()
+            total += int(rollup.split("\nPss:")[1].split()[0]) * 1024
+    return total
+
+
 def snapshot_round(server: Server, keys: int) -> dict[str, float]:
     load = load_command(server, keys, ["-c", "5", "-n", "1000000000"], ["SET", KEY, VALUE])
     with Client(server) as client, subprocess.Popen(load, stdout=subprocess.DEVNULL) as writer:
         try:
             time.sleep(0.2)
-            before = peak = family_rss(server.process.pid)
+            before = peak = proportional_bytes(server.process.pid)
             with probe.probing(server, keys) as latencies:
                 start = time.monotonic()
                 client.call("BGSAVE")
                 while (info := client.info("persistence"))["rdb_bgsave_in_progress"] == "1":
-                    peak = max(peak, family_rss(server.process.pid))
+                    peak = max(peak, proportional_bytes(server.process.pid))
                     time.sleep(0.05)
                 took = time.monotonic() - start
             if info["rdb_last_bgsave_status"] != "ok" or writer.poll() is not None:
@@ -45,7 +57,7 @@ def snapshot_round(server: Server, keys: int) -> dict[str, float]:
 
 
 def measure_snapshot(run: Run) -> Any:
-    keys = run.scaled(2_000_000, 1000)
+    keys = run.key_count(2_000_000, 1000)
     rows: dict[str, Rounds] = {}
     with run.servers() as servers:
         for server in servers:
@@ -110,15 +122,18 @@ def headline_failover(data: Any) -> str:
 
 
 def move_slots(pair: Any) -> None:
-    """Moves half of the slots with the server's own form of atomic slot migration."""
+    """Moves half of the slots with the server's own form of atomic slot migration, if it has one."""
     source, target = pair.nodes
     last = migration.HALF - 1
     with Client(source) as sender, Client(target) as receiver:
         if pair.is_atomic:
             node = receiver.call("CLUSTER", "MYID")
             sender.call("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 0, last, "NODE", node)
-        else:
+        elif receiver.call("COMMAND", "INFO", "cluster|migration")[0]:
             receiver.call("CLUSTER", "MIGRATION", "IMPORT", 0, last)
+        else:
+            progress(f"slots: {source.name} has no atomic slot migration; redis-cli moves the keys")
+            failover.reshard(source, target, migration.HALF)
     key, deadline = failover.key_between(0, 0), time.monotonic() + 120
     while not target.call("EXISTS", key).startswith(b":"):
         if time.monotonic() > deadline:
@@ -140,12 +155,12 @@ def migration_round(pair: Any) -> dict[str, float]:
 
 
 def measure_migration(run: Run) -> Any:
-    keys = run.scaled(500_000, 20_000)
+    keys = run.key_count(500_000, 20_000)
     rows: dict[str, Rounds] = {}
     with contextlib.ExitStack() as stack:
         pairs = {name: migration.Pair(name, it, stack) for name, it in run.templates.items()}
         for pair in pairs.values():
-            migration.fill_strings(pair.nodes[0], keys / migration.KEYS)
+            migration.fill_strings(pair.nodes[0], keys)
         for number in range(run.rounds):
             for name in rotated(list(pairs), number):
                 tables.record(rows, name, migration_round(pairs[name]))

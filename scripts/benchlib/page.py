@@ -33,13 +33,11 @@ def commit():
 
 def section(title, command, notes, lines):
     """A section with what it takes to understand and to repeat it."""
-    version = subprocess.run(["redis-server", "--version"], capture_output=True, text=True).stdout
     return "\n".join(
         [
             f"## {title}",
             "",
-            f"`{command}`, commit {commit()}, {datetime.date.today()}, {machine()},",
-            f"reference: {version.split(' sha')[0]}.",
+            f"`{command}`, commit {commit()}, {datetime.date.today()}, {machine()}.",
             *notes,
             "",
             *lines,

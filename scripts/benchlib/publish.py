@@ -1,6 +1,7 @@
 """The driver of `scripts/bench --publish`: finds the servers, runs sections and stores results."""
 
 import argparse
+import dataclasses
 import hashlib
 import multiprocessing
 import os
@@ -13,7 +14,7 @@ import sys
 import time
 from typing import Any
 
-from . import page, peers, published
+from . import aliases, page, peers, published
 from .client import BenchError
 from .results import Origin, Results
 from .run import OURS, Run, Section, progress
@@ -61,6 +62,16 @@ def drop_from_page_cache(program: str) -> None:
         os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
 
 
+def named_templates(commands: list[str]) -> dict[str, str]:
+    """Names each server by its product and version. Servers with the same name are numbered."""
+    templates: dict[str, str] = {}
+    labels = [peers.label(it) for it in commands]
+    for index, (label, command) in enumerate(zip(labels, commands)):
+        earlier = labels[:index].count(label)
+        templates[f"{label} ({earlier + 1})" if earlier else label] = command
+    return templates
+
+
 def prepare(options: argparse.Namespace) -> Run:
     for tool in ("redis-benchmark", "taskset"):
         if not shutil.which(tool):
@@ -69,13 +80,21 @@ def prepare(options: argparse.Namespace) -> Run:
         raise BenchError("--scale and --rounds must be positive")
     if options.needs_build:
         subprocess.run(["cargo", "build", "--release", "--quiet"], cwd=page.ROOT, check=True)
-    templates = {OURS: options.ours}
-    templates |= {peers.label(it): it for it in [*peer_templates(), *options.against]}
+    templates = {OURS: options.ours} | named_templates([*peer_templates(), *options.against])
+    against = list(templates)[len(templates) - len(options.against) :]
     templates = {name: f"{it} {LOOPBACK}" for name, it in templates.items()}
     for template in templates.values():
         drop_from_page_cache(shlex.split(template)[0])
     rounds = options.rounds or published.MIN_ROUNDS
-    return Run(templates, rounds, options.scale, options.only, options.traces, options.values)
+    only = aliases.resolve_rows(options.only)
+    run = Run(templates, rounds, options.scale, only, options.traces, options.values, against=against)
+    if options.publish or options.update:
+        if options.keys or options.pipelines or options.quick:
+            progress("--keys, --pipelines and --quick have no effect on the published page")
+        return run
+    if options.quick:
+        run = dataclasses.replace(run, rounds=options.rounds or 3, scale=options.scale * 0.3)
+    return dataclasses.replace(run, keys=options.keys, pipelines=options.pipelines or ())
 
 
 def find_origin(run: Run, commit: str | None, records: dict[str, Any]) -> Origin:
@@ -128,7 +147,7 @@ def named_sections(names: list[str]) -> list[Section]:
 
 
 def measure_page(options: argparse.Namespace, results: Results) -> list[str]:
-    sections = named_sections(options.suite.split(",") if options.suite else [])
+    sections = named_sections(options.suites if options.suite else [])
     run = prepare(options)
     records = {} if options.fresh else results.load()
     origin = find_origin(run, options.commit, records)
@@ -160,37 +179,28 @@ def publish(options: argparse.Namespace) -> None:
         raise BenchError(f"failed sections; repeat them with --publish --suite {','.join(failed)}")
 
 
-def print_sections(options: argparse.Namespace) -> None:
-    """Measures sections and prints them, without storing their results."""
-    sections = named_sections(options.suite.split(","))
-    run = prepare(options)
+def print_section(section: Section, run: Run, options: argparse.Namespace) -> list[str]:
+    """Measures a section and prints it, without storing its results; returns its lines."""
     if options.update and (run.only or run.scale != 1 or run.rounds < published.MIN_ROUNDS):
         raise BenchError("--update takes neither --only, --scale nor fewer than five --rounds")
-    text = ""
-    for section in sections:
-        data = section.measure(run)
-        body = (section.render_all or section.render)(data)
-        lines = "\n".join([f"## {section.title}", "", *body, ""])
-        print(lines, flush=True)
-        text += lines
-        if options.update:
-            published.update_section(PAGE, section, data, find_origin(run, options.commit, {}))
-        if options.out:
-            pathlib.Path(options.out).write_text(text)
-            published.write_chart(pathlib.Path(options.out).parent, section, data)
+    data = section.measure(run)
+    lines = (section.render_all or section.render)(data)
+    print("\n".join([f"## {section.title}", "", *lines]), flush=True)
+    if options.update:
+        published.update_section(PAGE, section, data, find_origin(run, options.commit, {}))
+    if options.out:
+        directory = pathlib.Path(options.out).parent
+        directory.mkdir(parents=True, exist_ok=True)
+        published.write_chart(directory, section, data)
+    return lines
 
 
-def handles(options: argparse.Namespace) -> bool:
-    """Whether the command line asks for the published page or one of its sections."""
-    names = (options.suite or "").split(",")
-    return options.publish or options.render or any(name in SECTIONS for name in names)
+def pipeline_depths(text: str) -> list[int]:
+    """Parses the value of `--pipelines`."""
+    return [positive(it) for it in text.split(",")]
 
 
-def main(options: argparse.Namespace) -> None:
-    try:
-        if options.publish or options.render:
-            publish(options)
-        else:
-            print_sections(options)
-    except (BenchError, OSError) as error:
-        sys.exit(f"scripts/bench: {error}")
+def positive(text: str) -> int:
+    if not text.strip().isdecimal() or int(text) < 1:
+        raise argparse.ArgumentTypeError(f"{text!r} is not a positive integer")
+    return int(text)

@@ -5,6 +5,7 @@ import re
 from typing import Any
 
 from . import (
+    aliases,
     commands,
     compression,
     cpu,
@@ -49,7 +50,7 @@ SECTIONS = [
 ]
 MIN_ROUNDS = 5
 README_SUMMARY = re.compile(r"(<!-- scripts/bench --publish -->\n).*?(<!-- end -->)", re.S)
-IN_README = ("cpu", "commands", "keys", "compression", "drift", "slots")
+IN_README = ("cpu", "commands", "keys", "shapes", "compression", "drift", "slots")
 NOT_MEASURED = "Not measured yet; `scripts/bench --publish` measures it."
 REPRODUCING = """## Running the benchmarks
 
@@ -74,21 +75,33 @@ The section `traces` needs `--traces DIRECTORY`, and includes memcached if that 
 twemproxy (`nutcracker`) and HAProxy. Without the stored results,
 `scripts/bench --suite NAME --update` replaces one section of this page, which then names its own commit and machine.
 
-`scripts/bench --suite NAME` runs one of those sections or of the following suites without changing this page. The
-following suites compare with the `redis-server` on the PATH, and with `--peers` also with both peers.
+`scripts/bench --suite NAME,…` runs sections or the following suites without changing this page, and writes the results
+to `target/bench/suites.md` or to `--out`. The suites compare with the `redis-server` on the PATH, and with `--peers`
+also with both peers; `large-key` measures only redpoll.
 
 | command | what it measures |
 |---|---|
 | `scripts/bench --quick` | CPU time of SET and GET, as a quick check of a change |
-| `scripts/bench --suite strings,collections,scripts` | CPU time, throughput and p99 at several pipeline depths |
-| `scripts/bench --peers` | the overhead over a server that only makes the system calls; latency at a fixed rate; two workers |
+| `scripts/bench --suite strings` | CPU time, throughput and p99 at several pipeline depths |
 | `scripts/bench --suite instructions` | instructions per request under valgrind, for comparing builds on a busy machine |
-| `scripts/bench --suite memory,lengths` | bytes per element of large collections, and per key for more value lengths |
-| `scripts/bench --suite latency` | other clients' latency while a collection of ten million elements is deleted |
-| `scripts/bench --suite persistence` | saving, loading and a full sync of 2 GB |
+| `scripts/bench --suite latency` | other clients' latency while a collection of ten million `--elements` is deleted |
 | `scripts/bench --suite synced` | writes with `appendfsync always`, on the disk of `TMPDIR` |
-| `scripts/bench --suite failover` | several node timeouts, several failed primaries, lost writes, key-by-key resharding |
-| `scripts/bench --suite migration,large-key` | the migration of a gigabyte, and of a sorted set with ten million members |
+| `scripts/bench --suite large-key` | the migration of a sorted set with ten million members |
+
+| option | effect on a section |
+|---|---|
+| `--against COMMAND` | adds a server, which counts as a peer; the command contains `{port}` and `{dir}`. `guarantee` takes only builds of redpoll. `threads`, `documents`, `traces` and `gateway` take no other server |
+| `--only 'TEXT;…'` | selects rows of `cpu`, `commands`, `scripting`, `shapes`, `replication`, `guarantee`, `traces` and `tail` |
+| `--pipelines N,…` | sets the pipeline depths of `cpu`, `commands` and `scripting`. The last two end each pipeline with one more request, whose CPU time counts |
+| `--keys N` | sets the number of keys of `cpu`, `keys`, `snapshot`, `slots` and `tail` |
+| `--scale FACTOR`, `--rounds N` | multiplies the amount of work; sets the number of rounds |
+
+`--keys` and `--pipelines` have no effect with `--publish` or `--update`. `--suite` also takes these aliases, and
+`--peers` alone selects `goals`:
+
+| alias | sections |
+|---|---|
+ALIAS_ROWS
 
 Two deterministic simulations are described with their subjects: [hit ratios of the eviction policies](decisions/0006-eviction.md#hit-ratios)
 and [clusters of up to 2,000 nodes](decisions/0008-elections-and-leases.md#large-clusters).
@@ -152,7 +165,9 @@ def page_text(records: dict[str, Any]) -> str:
         if section.name in records or not section.is_optional:
             lines += section_lines(section, records.get(section.name, {}).get("data"))
     names = (f"`{it.name}`{' (only on request)' * it.is_optional}" for it in SECTIONS)
-    return "\n".join([*lines, REPRODUCING.replace("SECTION_NAMES", ", ".join(names))])
+    rows = (f"| `{alias}` | `{'`, `'.join(its)}` |" for alias, its in aliases.ALIASES.items())
+    text = REPRODUCING.replace("SECTION_NAMES", ", ".join(names))
+    return "\n".join([*lines, text.replace("ALIAS_ROWS", "\n".join(rows))])
 
 
 def write_chart(directory: pathlib.Path, section: Section, data: Any) -> None:

@@ -27,9 +27,21 @@ class Run:
     only: str | None = None
     traces: pathlib.Path | None = None
     values: pathlib.Path | None = None
+    keys: int | None = None
+    pipelines: Sequence[int] = ()
+    # The names of the servers that `--against` has added.
+    against: Sequence[str] = ()
 
     def scaled(self, count: int, least: int = 1) -> int:
         return max(least, int(count * self.scale))
+
+    def key_count(self, default: int, least: int) -> int:
+        """The value of `--keys`, or else the scaled default; at least `least`."""
+        return max(least, self.keys) if self.keys else self.scaled(default, least)
+
+    def depths(self, label: str, default: int) -> dict[str, int]:
+        """The pipeline depths at which to measure a case, by the labels of their rows."""
+        return {f"{label}, pipeline {it}": it for it in self.pipelines} or {label: default}
 
     def selects(self, name: str) -> bool:
         """Whether `name` contains one of the semicolon-separated texts of `--only`."""

@@ -111,9 +111,14 @@ def measure_cpu(run: Run) -> dict[str, Rounds]:
         for client, *_ in clients.values():
             client.call("FUNCTION", "LOAD", LIBRARY)
             client.repeat(KEYS, "call('SET', 'key:' .. i, text(64))")
-        for label in filter(run.selects, CASES):
+        cases = [
+            (label, CASES[name], depth)
+            for name in filter(run.selects, CASES)
+            for label, depth in run.depths(name, PIPELINE).items()
+        ]
+        for label, commands, depth in cases:
             progress(f"scripting: {label}")
-            loads = {it: Load(clients[it], CASES[label]) for it in servers}
+            loads = {it: Load(clients[it], commands, depth) for it in servers}
             for load in loads.values():
                 load.run(SAMPLE_SECONDS * run.scale / 5)
             for number in range(run.rounds):
@@ -165,12 +170,13 @@ def measure(run: Run) -> Any:
     measures = {SCALING: measure_scaling, ISOLATION: measure_isolation}
     rows = measure_cpu(run)
     workers = {label: {OURS: it(run)} for label, it in measures.items() if run.selects(label)}
-    return {"rows": rows, "workers": workers}
+    return {"rows": rows, "workers": workers, "pipelines": run.pipelines}
 
 
 def render(data: Any) -> list[str]:
+    depths = " or ".join(map(str, data.get("pipelines") or [PIPELINE]))
     lines = tables.comparison("nanoseconds per request", data["rows"]) + tables.paragraph(f"""
-        The server runs on one core, and {CONNECTIONS} connections send pipelines of {PIPELINE} on
+        The server runs on one core, and {CONNECTIONS} connections send pipelines of {depths} on
         {KEYS:,} keys. Unless a row names another script, it runs a GET and a SET. The `cjson` and
         `cmsgpack` scripts decode and encode a job of about 200 bytes. SCRIPT LOAD repeats one
         script.""")

@@ -52,18 +52,11 @@ class Server:
             return link.makefile("rb").readline().rstrip()
 
     def cpu_ns(self):
-        return self.scheduled(0)
-
-    def turns(self):
-        """How often its threads were given a core: after a sleep, or after others had it."""
-        return self.scheduled(2)
-
-    def scheduled(self, column):
         tasks = pathlib.Path(f"/proc/{self.process.pid}/task").iterdir()
         total = 0
         for task in tasks:
             with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # it has just ended
-                total += int((task / "schedstat").read_text().split()[column])
+                total += int((task / "schedstat").read_text().split()[0])
         return total
 
     def rss(self):
@@ -86,15 +79,6 @@ class Server:
                 return
             seen = now
             time.sleep(0.1)
-
-    def info(self, field):
-        """One figure of INFO."""
-        with self.connect() as link:
-            link.sendall(request(["INFO"]))
-            replies = link.makefile("rb")
-            text = replies.read(int(replies.readline()[1:])).decode()
-        line = next(line for line in text.split("\r\n") if line.startswith(field + ":"))
-        return int(line.split(":")[1])
 
     def load(self, commands):
         """Sends all commands in pipelines of a thousand and checks that none was refused."""

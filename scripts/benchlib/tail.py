@@ -75,14 +75,16 @@ def measure_server(server: Server, scenario: str, keys: int) -> list[float]:
 
 
 def measure(run: Run) -> Any:
-    keys, cores = run.scaled(KEYS, 10_000), os.sched_getaffinity(0)
+    keys, cores = run.key_count(KEYS, 10_000), os.sched_getaffinity(0)
     rows: dict[str, Rounds] = {}
     p99_rows: dict[str, Rounds] = {}
+    # With the alias `goals`, `--only` may name rows of another section only.
+    scenarios = list(filter(run.selects, SCENARIOS)) or list(SCENARIOS)
     os.sched_setaffinity(0, {int(LOAD_CORE)})
     try:
         for number in range(run.rounds):
             progress(f"tail: round {number + 1}")
-            for scenario in filter(run.selects, SCENARIOS):
+            for scenario in scenarios:
                 for name in rotated(list(run.templates), number):
                     with run.server(name, "--maxmemory-policy allkeys-lru", SERVER_CORE) as server:
                         found = measure_server(server, scenario, keys)

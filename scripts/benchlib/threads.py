@@ -13,13 +13,15 @@ from .run import OURS, Run, Section
 
 
 def measure(run: Run) -> Any:
-    program = shlex.split(run.templates[OURS])[0]
+    arguments = shlex.split(run.templates[OURS])
+    # The program may follow a wrapper such as `env`.
+    program = arguments[: arguments.index("server") if "server" in arguments else 1]
     options = {
         "threads": max(2, len(os.sched_getaffinity(0))),
         "rounds": run.rounds,
         "millis": run.scaled(1000),
     }
-    command = [program, "bench-threads", *(f"--{name}={it}" for name, it in options.items())]
+    command = [*program, "bench-threads", *(f"--{name}={it}" for name, it in options.items())]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     if done.returncode != 0:
         raise BenchError(f"{shlex.join(command)} failed: {done.stderr.strip()}")

@@ -5,7 +5,7 @@ import pathlib
 import tempfile
 import unittest
 
-from benchlib import published, tables, traces, workloads
+from benchlib import aliases, footprint, published, scripting, tables, traces, workloads
 from benchlib.client import BenchError
 from benchlib.results import Results
 
@@ -29,6 +29,19 @@ class Workloads(unittest.TestCase):
         self.assertEqual([name for name, count in counts.items() if count > 1], [])
 
 
+class Aliases(unittest.TestCase):
+    def test_aliases_select_sections_and_hide_none(self) -> None:
+        sections = {it.name for it in published.SECTIONS}
+        self.assertFalse(sections & set(aliases.ALIASES))
+        self.assertLessEqual(set(aliases.resolve(list(aliases.ALIASES))), sections)
+        self.assertEqual(aliases.resolve(["lengths", "strings", "keys"]), ["keys", "strings"])
+
+    def test_row_aliases_select_rows(self) -> None:
+        rows = [*(it.name for it in workloads.WORKLOADS), *scripting.CASES]
+        for text in aliases.ROW_ALIASES.values():
+            self.assertTrue(any(text in row for row in rows), text)
+
+
 class Page(unittest.TestCase):
     def setUp(self):
         directory = tempfile.TemporaryDirectory()
@@ -49,6 +62,12 @@ class Page(unittest.TestCase):
         readme.write_text("a\n<!-- scripts/bench --publish -->\nold\n<!-- end -->\nb\n")
         published.write_readme_summary(readme, self.results.load())
         self.assertRegex(readme.read_text(), r"^a\n<!--.*\n- Bytes per key: 0.80 .*\n<!--.*\nb\n$")
+
+    def test_readme_counts_the_datasets_that_take_more_memory(self) -> None:
+        rows = {str(it): {"redpoll": [it], "A": [4], "B": [9]} for it in (1, 4, 8)}
+        records = {footprint.SECTION.name: {"data": {"rows": rows}}}
+        (item,) = published.summary(records, for_readme=True)
+        self.assertRegex(item, "0.79 of .* 1 of the 3 are above 1.0")
 
     def test_update_adds_a_section_once_and_keeps_the_others(self) -> None:
         path = self.directory / "page.md"

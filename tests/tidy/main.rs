@@ -72,7 +72,6 @@ const NOT_IN_COMMANDS: &[&str] = &[
 /// Where `unsafe` may be written.
 const UNSAFE_FILES: &[&str] = &[
     "src/base/checked.rs",
-    "benches/net/floor/uring.rs",
     "src/server/memory/arenas.rs",
     "src/server/process/crash/allocator.rs",
     "src/server/process/crash/signals.rs",
