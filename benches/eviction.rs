@@ -67,13 +67,16 @@ type Trace = (String, Vec<u64>);
 fn traces(keys: u64, requests: usize) -> Vec<Trace> {
     let mut traces = Vec::new();
     for skew in [0.7, 0.9, 1.1] {
-        let (zipf, mut rng) = (Zipf::new(keys, skew), Rng::from_seed(5));
+        let zipf = Zipf::new(keys, skew);
+        let mut rng = Rng::from_seed(5);
         let requested = (0..requests).map(|_| zipf.draw(&mut rng)).collect();
         traces.push((format!("Zipf {skew}"), requested));
     }
     // A third of the requests scan new keys once each, in runs as long as a tenth of the key count.
-    let (zipf, mut rng) = (Zipf::new(keys, 0.9), Rng::from_seed(6));
-    let (stretch, mut scanned) = (keys as usize / 10, keys);
+    let zipf = Zipf::new(keys, 0.9);
+    let mut rng = Rng::from_seed(6);
+    let stretch = keys as usize / 10;
+    let mut scanned = keys;
     let mut requested = Vec::with_capacity(requests);
     while requested.len() < requests {
         requested.extend((0..2 * stretch).map(|_| zipf.draw(&mut rng)));
@@ -149,7 +152,9 @@ impl Cache {
 
     /// The percentage of requests in the second half that found their key.
     fn replay(&mut self, trace: &[u64], values: Values) -> f64 {
-        let (warm, mut hits, mut rng) = (trace.len() / 2, 0, Rng::from_seed(2));
+        let warm = trace.len() / 2;
+        let mut hits = 0;
+        let mut rng = Rng::from_seed(2);
         for (number, &key) in trace.iter().enumerate() {
             self.now.0 += 1;
             if self.run(key, |locked, key| locked.read(key).is_some()) {

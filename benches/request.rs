@@ -21,8 +21,10 @@ fn main() {
 
 /// One connection's loop without its socket.
 fn measure(request: &[u8], depth: usize) -> f64 {
-    let (mut parser, mut batch) = (Parser::new(), Batch::new());
-    let (limits, read) = (Limits::default(), request.repeat(depth));
+    let mut parser = Parser::new();
+    let mut batch = Batch::new();
+    let limits = Limits::default();
+    let read = request.repeat(depth);
     let begin = Instant::now();
     for _ in 0..REQUESTS / depth {
         parser.feed(black_box(&read));

@@ -159,7 +159,8 @@ fn alias(executable: Option<&OsString>) -> Option<(&'static str, &'static str)> 
 /// The answer to `--version`, in the form that scripts parse. Like INFO, it gives the compatible
 /// Redis version first and redpoll's own version as the build.
 fn version(product: &str, tool: &str) -> String {
-    let (own, commit) = (env!("CARGO_PKG_VERSION"), env!("REDPOLL_COMMIT"));
+    let own = env!("CARGO_PKG_VERSION");
+    let commit = env!("REDPOLL_COMMIT");
     if tool.starts_with("check-") {
         return format!("{product}-{tool} {REDIS_VERSION} (redpoll {own})");
     }

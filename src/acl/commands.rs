@@ -85,7 +85,8 @@ impl Commands {
             *self = Commands::new(catalog, on);
             return Ok(());
         }
-        let (mut name, is_absent) = (rule.to_ascii_lowercase(), names_absent(catalog, rule, on));
+        let mut name = rule.to_ascii_lowercase();
+        let is_absent = names_absent(catalog, rule, on);
         if is_absent {
             // The rule has no effect, but is kept in case the ACL goes back to Redis or Valkey.
         } else if let Some(category) = name.strip_prefix(b"@") {
@@ -107,7 +108,8 @@ impl Commands {
     /// Allows `command|argument`, where the argument is not a subcommand.
     fn allow_first_arg(&mut self, catalog: &Catalog, rule: &[u8]) -> Result<(), RuleError> {
         let bar = rule.iter().rposition(|&byte| byte == b'|').ok_or(RuleError::UnknownCommand)?;
-        let (command, arg) = (&rule[..bar], &rule[bar + 1..]);
+        let command = &rule[..bar];
+        let arg = &rule[bar + 1..];
         let index = catalog.find(command).ok_or(RuleError::UnknownCommand)?;
         let entry = catalog.entry(index);
         if entry.is_subcommand {

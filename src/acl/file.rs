@@ -60,7 +60,8 @@ impl Users {
                 let name = shown(name);
                 errors += &format!("'{place}: username '{name}' contains invalid characters. ");
             } else if !seen.insert(name) {
-                let (name, line) = (shown(name), index + 1);
+                let name = shown(name);
+                let line = index + 1;
                 errors += &format!("WARNING: Duplicate user '{name}' found on line {line}. ");
             } else {
                 match users.declared(name, rules, new) {

@@ -18,7 +18,8 @@ impl Users {
     /// entry may have revoked some of them.
     #[must_use]
     pub fn with_entries(&self, entries: &UserEntries, catalog: &Catalog) -> (Users, Vec<String>) {
-        let (mut users, mut invalid) = (self.clone(), Vec::new());
+        let mut users = self.clone();
+        let mut invalid = Vec::new();
         for (text, rules) in entries {
             let name = text.as_bytes();
             let user = rules.as_ref().map(|rules| {

@@ -132,7 +132,8 @@ fn required<'a>(command: usize, keys: &'a [(&'a [u8], Access)]) -> RequiredPermi
 #[test]
 fn one_selector_has_to_allow_all_of_a_request() {
     let user = user("+set %W~w* (+get ~a) (+get %R~b &c)").expect("rules");
-    let (read, write) = (Access::READ, Access::WRITE);
+    let read = Access::READ;
+    let write = Access::WRITE;
     assert_eq!(user.check(&required(1, &[(b"w1", write)])), Ok(()));
     assert_eq!(user.check(&required(1, &[(b"w1", read)])), Err(Denied::Key(0)));
     assert_eq!(user.check(&required(0, &[(b"a", read)])), Ok(()));

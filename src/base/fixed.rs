@@ -31,9 +31,12 @@ pub(super) fn round(value: f64, decimals: usize) -> Option<(u64, u64)> {
         return Some((0, 0));
     }
     let mantissa = u128::from(bits & ((1 << FRACTION_BITS) - 1) | 1 << FRACTION_BITS);
-    let (whole, mask) = ((mantissa >> shift) as u64, (1_u128 << shift) - 1);
+    let whole = (mantissa >> shift) as u64;
+    let mask = (1_u128 << shift) - 1;
     let scaled = (mantissa & mask).wrapping_mul(scale);
-    let (digits, rest, half) = (scaled >> shift, scaled & mask, 1 << (shift - 1));
+    let digits = scaled >> shift;
+    let rest = scaled & mask;
+    let half = 1 << (shift - 1);
     let digits = digits + u128::from(rest > half || (rest == half && digits & 1 == 1));
     if digits == scale { Some((whole + 1, 0)) } else { Some((whole, u64::try_from(digits).ok()?)) }
 }

@@ -164,7 +164,8 @@ mod tests {
         let mut word =
             || -> Vec<u8> { (0..rng.index(5)).map(|_| b"aab*?[]\\"[rng.index(8)]).collect() };
         for _ in 0..5000 {
-            let (pattern, text) = (word(), word());
+            let pattern = word();
+            let text = word();
             assert_eq!(
                 super::Pattern::new(&pattern).matches(&text),
                 matches(&pattern, &text, false)

@@ -175,7 +175,8 @@ fn decimals_for(value: f64, digits: usize) -> Option<usize> {
 #[must_use]
 pub fn format_fixed(value: f64, decimals: usize) -> Option<DoubleText> {
     let (whole, fraction) = fixed::round(value, decimals)?;
-    let (mut text, mut digits) = (DoubleText { bytes: [b'0'; 32], len: 0 }, itoa::Buffer::new());
+    let mut text = DoubleText { bytes: [b'0'; 32], len: 0 };
+    let mut digits = itoa::Buffer::new();
     if value.is_sign_negative() {
         text.push(b"-");
     }
@@ -217,7 +218,8 @@ impl Decimal {
     /// The text without an exponent. It must need at most 17 zeros.
     fn plain(&self) -> DoubleText {
         const ZEROS: [u8; DOUBLE_DIGITS] = [b'0'; DOUBLE_DIGITS];
-        let (mut text, digits) = (DoubleText::of(self.sign), &self.digits[..self.len]);
+        let mut text = DoubleText::of(self.sign);
+        let digits = &self.digits[..self.len];
         if self.exponent < 0 {
             text.push(b"0.");
             text.push(&ZEROS[..(-self.exponent - 1) as usize]);

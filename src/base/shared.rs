@@ -180,7 +180,8 @@ mod tests {
         fn map_agrees_with_a_btree_map_and_clones_are_unchanged(
             steps in proptest::collection::vec((0_u8..40, any::<bool>()), 0..200),
         ) {
-            let (mut map, mut model) = (SharedMap::default(), BTreeMap::new());
+            let mut map = SharedMap::default();
+            let mut model = BTreeMap::new();
             let mut earlier = Vec::new();
             for (at, (name, adds)) in steps.into_iter().enumerate() {
                 if at % 16 == 0 {

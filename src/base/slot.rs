@@ -335,7 +335,8 @@ mod tests {
         fn a_slot_set_agrees_with_a_sorted_set(
             history in prop::collection::vec((any::<bool>(), 0..Slot::COUNT as u16), 0..200)
         ) {
-            let (mut set, mut model) = (SlotSet::empty(), std::collections::BTreeSet::new());
+            let mut set = SlotSet::empty();
+            let mut model = std::collections::BTreeSet::new();
             for (add, number) in history {
                 let slot = Slot::new(number).expect("in range");
                 if add {

@@ -189,7 +189,8 @@ impl Jobs {
             job.write_pause = job.write_pause + now.since(job.since);
         }
         tracing::debug!(job = %id, from = job.stage.name(), to = stage.name(), "slot migration");
-        (job.stage, job.since) = (stage, now);
+        job.stage = stage;
+        job.since = now;
         cx.standing.set_given(self.given_slots(), KEY);
     }
 
@@ -322,7 +323,8 @@ impl Jobs {
     ) -> Option<TransferId> {
         let job = self.get_mut(id)?;
         message.clone_into(&mut job.message);
-        let (side, transfer) = (job.side, job.transfer);
+        let side = job.side;
+        let transfer = job.transfer;
         // If the log has acquired the slots without an ownership transfer, a promoted replica may
         // still claim them. The source then gets no refusal.
         let may_be_taken = job.is_logged && transfer.is_none();
@@ -357,7 +359,9 @@ impl Jobs {
     /// their ownership transfers.
     pub(super) fn detach_from_log(&mut self, cx: &mut Context) {
         for job in self.list.iter_mut().filter(|job| job.is_granted() && job.is_logged) {
-            (job.transfer, job.target_log, job.is_logged) = (None, None, false);
+            job.transfer = None;
+            job.target_log = None;
+            job.is_logged = false;
             job.is_outside_guarantee = true;
             cx.save_without_view();
         }

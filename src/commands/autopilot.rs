@@ -158,7 +158,8 @@ fn is_loading(cx: &Ctx<'_>) -> bool {
 }
 
 fn post(cx: &mut Ctx<'_>, command: Option<(Token, Admin)>) -> CmdResult<Reply> {
-    let (server, settings) = (cx.server, cx.settings);
+    let server = cx.server;
+    let settings = cx.settings;
     let role = server.replication.lock();
     let link_problem = role.upstream.as_ref().filter(|_| !role.is_linked()).map(|primary| {
         let error = primary.last_error.as_ref().map(|it| format!(" (last error: {it})"));

@@ -157,7 +157,8 @@ impl Ctx<'_> {
         let outer = std::mem::replace(&mut self.within, within);
         let result = work(self);
         self.propagate_nothing();
-        (self.within, self.may_block) = (outer, may_block);
+        self.within = outer;
+        self.may_block = may_block;
         result
     }
 
@@ -273,7 +274,8 @@ impl<'a> NestedCommand<'a> {
         cx.db.select(self.db);
         crate::state::metrics::running::record_nested(self.command.index);
         cx.expire_on_local_write(self.command.flags);
-        let (garbage, written) = (cx.db.garbage.len(), cx.out.len());
+        let garbage = cx.db.garbage.len();
+        let written = cx.out.len();
         let result = cx.call(self.command, self.request, &self.keys);
         cx.db.select(outer_db);
         // In a transaction, fast commands such as UNLINK must not free a large value inline.
@@ -283,7 +285,8 @@ impl<'a> NestedCommand<'a> {
         if cx.effects.block_request.is_none() {
             let ended = (cx.read_clock)();
             let took = ended.saturating_duration_since(std::mem::replace(lap, ended));
-            let (recorder, bytes) = (cx.recorder(), cx.out.len().saturating_sub(written) as u64);
+            let recorder = cx.recorder();
+            let bytes = cx.out.len().saturating_sub(written) as u64;
             recorder.command(self.command, self.request, took);
             if bytes >= recorder.large_sizes().1 && cx.within != CallContext::Script {
                 recorder.log_large_reply(self.command, self.request, bytes);

@@ -214,7 +214,8 @@ impl Ctx<'_> {
     /// Sets the time of the following commands, and records whether the lease has expired by then.
     #[inline]
     pub fn set_time(&mut self, unix_micros: u64) {
-        (self.now, self.unix_micros) = (Millis(unix_micros / 1000), unix_micros);
+        self.now = Millis(unix_micros / 1000);
+        self.unix_micros = unix_micros;
         self.db.set_time(self.now);
         self.conditions |= self.server.conditions.due(self.now);
     }

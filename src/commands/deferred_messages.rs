@@ -87,7 +87,8 @@ impl Ctx<'_> {
         request: Option<RawRequest<'_>>,
     ) -> bool {
         let Some(kept) = &mut self.effects.deferred_messages else { return false };
-        let (channel, message) = (channel.clone(), message.clone());
+        let channel = channel.clone();
+        let message = message.clone();
         let bytes = channel.len() + message.len();
         let request = request.map(OwnedRequest::from);
         kept.keep(Message::Published { channel, message, shard, request }, bytes);

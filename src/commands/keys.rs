@@ -41,7 +41,8 @@ fn find_leniently(
     request: RawRequest<'_>,
     found: &mut Found,
 ) -> CmdResult<()> {
-    let (mut counted, mut destination) = (None, None);
+    let mut counted = None;
+    let mut destination = None;
     for spec in command.spec.keys {
         match (spec.begin, spec.find) {
             (Begin::Index(at), Find::Count { index, first, step: 1 }) => {
@@ -86,7 +87,8 @@ pub fn evenly_spaced(
 ) -> Option<impl Iterator<Item = usize> + use<>> {
     let (mut next, end, step) = match command.key_range {
         Some((first, last, step)) => {
-            let (first, far) = (usize::from(first), usize::from(last.unsigned_abs()));
+            let first = usize::from(first);
+            let far = usize::from(last.unsigned_abs());
             let last = if last >= 0 { first + far } else { request.len() - far };
             (first, request.len().min(last + 1), usize::from(step))
         }

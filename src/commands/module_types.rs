@@ -82,7 +82,8 @@ impl<'a> Room<'a> {
     }
 
     fn has_memory_for(&self, total: usize, added: u64) -> bool {
-        let (settings, memory) = (self.settings, self.server.memory.load());
+        let settings = self.settings;
+        let memory = self.server.memory.load();
         let is_limit =
             settings.maxmemory > 0 && settings.maxmemory_policy == MaxmemoryPolicy::NoEviction;
         let used = memory.allocated.saturating_sub(memory.not_counted);

@@ -178,7 +178,8 @@ fn allows_one_of(names: &[&str], user: &User) -> bool {
 fn refusal(command: &'static Registered, user: &User, denied: Denied) -> CmdError {
     match denied {
         Denied::Command => {
-            let (user, name) = (String::from_utf8_lossy(&user.name), command.spec.name);
+            let user = String::from_utf8_lossy(&user.name);
+            let name = command.spec.name;
             let text = format!("NOPERM User {user} has no permissions to run the '{name}' command");
             CmdError::NoPermCommand(text.into())
         }

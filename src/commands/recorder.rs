@@ -86,7 +86,8 @@ impl CommandRecorder<'_> {
         if command.flags.contains(Flags::SKIP_SLOWLOG) {
             return;
         }
-        let (stats, micros) = (&self.server.stats, nanos / 1000);
+        let stats = &self.server.stats;
+        let micros = nanos / 1000;
         stats.slow_commands.fetch_add(1, Ordering::Relaxed);
         stats.slow_micros_sum.fetch_add(micros, Ordering::Relaxed);
         stats.slow_micros_max.fetch_max(micros, Ordering::Relaxed);

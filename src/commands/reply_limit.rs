@@ -40,7 +40,8 @@ fn share_of_clients(settings: &Settings, flags: ClientFlags) -> u64 {
 /// sending them.
 #[cold]
 pub fn record_excess(server: &Server, client: &ClientShared) {
-    let (settings, flags) = (server.settings.load(), client.flags());
+    let settings = server.settings.load();
+    let flags = client.flags();
     let counter = match share_of_clients(&settings, flags) < hard_limit(&settings, flags) {
         true => &server.stats.evicted_clients,
         false => &server.stats.client_output_buffer_limit_disconnections,

@@ -25,7 +25,8 @@ impl Requirements {
         if command.needs_exclusive_lock(request) {
             return Requirements { places: SmallVec::new(), whole: true };
         }
-        let (db, databases) = (cx.client.db, cx.server.keyspace.databases());
+        let db = cx.client.db;
+        let databases = cx.server.keyspace.databases();
         let own = |at| Place { db, slot: Slot::of(request.arg(at)) };
         let all = keys::in_order(command, request).map(own);
         let all = all.chain(command.target_place(request, databases));

@@ -105,8 +105,10 @@ impl Ctx<'_> {
         task: impl FnOnce(&Server) -> R + Send + 'static,
     ) -> Option<R> {
         let (_, unlocked) = self.lock.suspend(&mut self.db, self.now, Work::Transfer);
-        let (result, signal) = (Arc::new(Mutex::new(None)), Arc::new(Signal::default()));
-        let (output, done) = (Arc::clone(&result), Arc::clone(&signal));
+        let result = Arc::new(Mutex::new(None));
+        let signal = Arc::new(Signal::default());
+        let output = Arc::clone(&result);
+        let done = Arc::clone(&signal);
         let task: BlockingTask = Box::new(move |server: &Server| {
             let value = task(server);
             *output.lock() = Some(value);

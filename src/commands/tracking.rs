@@ -32,7 +32,8 @@ impl Ctx<'_> {
         if !wanted || !reads {
             return;
         }
-        let (tracking, clients) = (&self.server.tracking, &self.server.clients);
+        let tracking = &self.server.tracking;
+        let clients = &self.server.clients;
         for key in keys {
             tracking.remember(clients, key.bytes, self.client.shared.id);
         }

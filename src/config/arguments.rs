@@ -50,7 +50,9 @@ impl Arguments {
             sorted.stdin = true;
             rest.pop();
         }
-        let (mut needs_value, mut is_secret, mut is_sentinel) = (false, false, false);
+        let mut needs_value = false;
+        let mut is_secret = false;
+        let mut is_sentinel = false;
         for (index, whole) in rest.into_iter().enumerate() {
             let (name, value) = match whole.strip_prefix(b"--") {
                 Some(directive) if !needs_value => split_at_equals(directive),

@@ -127,7 +127,8 @@ pub fn load_sentinel(parts: &[Part], open: &mut Open<'_>) -> Result<Loaded, Load
 }
 
 fn read(parts: &[Part], open: &mut Open<'_>, is_sentinel: bool) -> Result<Loaded, LoadError> {
-    let (included, sentinel_lines) = (Vec::new(), Vec::new());
+    let included = Vec::new();
+    let sentinel_lines = Vec::new();
     let loaded = Loaded { settings: Settings::default(), included, sentinel_lines };
     let mut reader = Reader { loaded, seen: Vec::new(), open, is_sentinel };
     for part in parts {
@@ -153,7 +154,8 @@ impl Reader<'_, '_> {
         for (index, line) in part.text.split(|byte| *byte == b'\n').enumerate() {
             let place = || Place { origin: part.origin.clone(), line: index + 1 };
             if self.is_sentinel && first_token(line).eq_ignore_ascii_case(b"sentinel") {
-                let (is_included, text) = (depth > 0, line.to_vec());
+                let is_included = depth > 0;
+                let text = line.to_vec();
                 self.loaded.sentinel_lines.push(SentinelLine { place: place(), is_included, text });
                 continue;
             }

@@ -26,7 +26,8 @@ pub(super) struct DeferredCommand {
 impl DeferredCommand {
     /// Captures the request whose reply the connection is waiting for.
     pub(super) fn of(step: &Step<'_>, started_at: Instant) -> Option<Box<DeferredCommand>> {
-        let (request, command) = (step.request.into(), step.command?);
+        let request = step.request.into();
+        let command = step.command?;
         Some(Box::new(DeferredCommand { request, command, started_at }))
     }
 
@@ -113,7 +114,8 @@ fn record_slots(
 fn record_sizes(account: &CommandRecorder<'_>, steps: &[Step<'_>], requests: &Requests) {
     let (large_request, large_reply) = account.large_sizes();
     for (index, step) in steps.iter().enumerate() {
-        let (request_len, reply_len) = (requests.wire_len_of(index), u64::from(step.reply_len));
+        let request_len = requests.wire_len_of(index);
+        let reply_len = u64::from(step.reply_len);
         if request_len < large_request && reply_len < large_reply {
             continue;
         }

@@ -96,7 +96,8 @@ impl Coroutines {
             session.killed = true;
             return Ok(Progress::Closing);
         };
-        let (began, client) = (worker.clock.read(), Arc::clone(&session.client.shared));
+        let began = worker.clock.read();
+        let client = Arc::clone(&session.client.shared);
         job.worker.clock = worker.clock.clone();
         std::mem::swap(session, &mut job.session);
         let mut turn: Turn = Coroutine::with_stack(stack, move |yielder, _| {
@@ -149,7 +150,8 @@ impl Coroutines {
                 Some(progress)
             }
             CoroutineResult::Yield(pause) => {
-                (suspended.turn, suspended.pause) = (Some(turn), pause);
+                suspended.turn = Some(turn);
+                suspended.pause = pause;
                 None
             }
         }
@@ -206,7 +208,8 @@ impl Suspender for OnCoroutine<'_> {
 
     fn spawn(&self, task: BlockingTask) -> bool {
         let helper = self.helper.get_or_init(|| {
-            let (server, (sender, tasks)) = (Arc::clone(self.server), channel::<BlockingTask>());
+            let server = Arc::clone(self.server);
+            let (sender, tasks) = channel::<BlockingTask>();
             let thread = std::thread::Builder::new().name("migrate".to_owned());
             let thread = thread.spawn(move || tasks.into_iter().for_each(|task| task(&server)));
             if let Err(error) = &thread {

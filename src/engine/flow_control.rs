@@ -26,7 +26,8 @@ impl Session {
     fn awaits_turn(&mut self, worker: &Worker) -> bool {
         if self.write_turn.is_none() {
             let Some(request) = self.bytes_to_write(worker) else { return false };
-            let (server, now) = (&worker.server, worker.clock.time().0);
+            let server = &worker.server;
+            let now = worker.clock.time().0;
             let writers = &server.replication.writers;
             let estimate = Estimate { request, excess: self.log_excess };
             self.write_turn = writers.enter(&server.log, &self.client.shared, estimate, now);

@@ -133,8 +133,10 @@ impl<'a> Batch<'a> {
             context.one_by_one || client.flags.intersects(ONE_BY_ONE) || !client.is_authorized();
         let steps_max =
             if one_by_one || wants_exact_times(context.settings) { 1 } else { STEPS_MAX };
-        let (mut latest, is_pipelined) = (None, requests.left().len() > 1);
-        let (mut arguments, mut scripts) = (0, Classifier::default());
+        let mut latest = None;
+        let is_pipelined = requests.left().len() > 1;
+        let mut arguments = 0;
+        let mut scripts = Classifier::default();
         let mut in_multi = client.flags.contains(ClientFlags::MULTI);
         for request in requests.left() {
             let is_large = self.keys.len() >= KEYS_MAX || arguments >= ARGUMENTS_MAX;
@@ -269,14 +271,17 @@ impl<'a> Batch<'a> {
         execution: &'a Execution,
     ) -> usize {
         let PlanContext { server, settings, .. } = context;
-        let (keyspace, transaction) = (&server.keyspace, &execution.transaction);
+        let keyspace = &server.keyspace;
+        let transaction = &execution.transaction;
         self.transaction_bytes = transaction.heap_bytes();
         self.needs.exclusive |= transaction.exclusive;
-        let (mut db, mut scripts) = (client.db, Classifier::default());
+        let mut db = client.db;
+        let mut scripts = Classifier::default();
         for queued in &transaction.queued {
             let command = context.table.by_index(queued.command);
             let command = command.expect("it was queued by its number");
-            let (request, first) = (queued.request.as_raw(), self.keys.len());
+            let request = queued.request.as_raw();
+            let first = self.keys.len();
             admission::add_keys(command, request, keyspace, &mut self.keys);
             if db != client.db {
                 self.needs
@@ -332,7 +337,9 @@ impl Batch<'_> {
         self.keys.clear();
         self.needs = Needs::default();
         if let Some(step) = self.steps.first_mut() {
-            (step.first_key, step.routed_end, step.end_key) = (0, 0, 0);
+            step.first_key = 0;
+            step.routed_end = 0;
+            step.end_key = 0;
             step.refusal = Some(Box::new(error));
         }
     }

@@ -89,7 +89,8 @@ impl Replay {
 }
 
 fn session(server: &Server) -> Session {
-    let (id, now) = (server.clients.next_id(), unix_millis());
+    let id = server.clients.next_id();
+    let now = unix_millis();
     let shared = Arc::new(ClientShared::new(id, Origin::here(), now));
     let mut client = Client::new(shared, true);
     client.set(ClientFlags::PRIMARY.union(ClientFlags::REPLY_OFF), true);
@@ -144,7 +145,8 @@ mod tests {
             ..Settings::default()
         };
         let mut local = Local::with_settings(settings);
-        let (large, many) = ("x".repeat(3 << 20), vec!["member"; 2000]);
+        let large = "x".repeat(3 << 20);
+        let many = vec!["member"; 2000];
         let commands = [&["SET", "large", &large][..], &[&["SADD", "many"], &*many].concat()];
         let mut worker = Worker::new(1, Arc::clone(&local.server), Rng::from_seed(1));
         let shared = Arc::new(ClientShared::new(7, Origin::here(), Millis(1)));

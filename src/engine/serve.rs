@@ -136,7 +136,8 @@ fn with_locks_of<R>(
     bound.push(key_of(&name.key));
     bound.extend(keys::in_order(command, request).map(|index| key_of(request.arg(index))));
     let mut client = Client::guest(Arc::clone(&waiter.client), db, Proto::Resp2);
-    let (mut out, mut tickets) = (Encoder::default(), 0);
+    let mut out = Encoder::default();
+    let mut tickets = 0;
     let mut effects = Effects::default();
     let caller = Caller {
         client: &mut client,
@@ -231,7 +232,8 @@ fn admit(
     name: &Name,
     inner: &NestedCommand<'_>,
 ) -> Result<(), Refusal> {
-    let (acl, command) = (&cx.server.acl, inner.command);
+    let acl = &cx.server.acl;
+    let command = inner.command;
     if let Some((own, _)) = call.user.as_ref().filter(|(_, version)| *version != acl.version()) {
         cx.client.user = Some(acl.current(&acl.users(), own));
         cx.client.flags.insert(ClientFlags::LIMITED);

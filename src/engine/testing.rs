@@ -80,7 +80,8 @@ impl Local {
             worker_threads: workers,
             is_sentinel: false,
         };
-        let (databases, hasher) = (settings.databases as usize, KeyHasher::seeded(&mut rng));
+        let databases = settings.databases as usize;
+        let hasher = KeyHasher::seeded(&mut rng);
         let keyspace = Keyspace::new(databases, hasher, Lane::count(workers));
         let stats = Stats::new(Lane::counted(workers), table.all().len());
         let control = Control::default();
@@ -194,7 +195,8 @@ impl Local {
     #[must_use]
     pub fn log(&self) -> Vec<String> {
         let bytes = self.server.log.read(0, usize::MAX).expect("all is kept").concat();
-        let (mut decoder, mut bytes) = (ReplyDecoder::new(), BytesMut::from(bytes.as_slice()));
+        let mut decoder = ReplyDecoder::new();
+        let mut bytes = BytesMut::from(bytes.as_slice());
         let mut lines = Vec::new();
         while let Some(command) = decoder.decode(&mut bytes).expect("a well-formed log") {
             let args = command.items().expect("commands are arrays").iter();
@@ -300,7 +302,8 @@ impl Local {
             queue.advance(chunk.len());
             bytes.extend_from_slice(&chunk);
         }
-        let (mut decoder, mut replies) = (ReplyDecoder::new(), Vec::new());
+        let mut decoder = ReplyDecoder::new();
+        let mut replies = Vec::new();
         while let Some(reply) = decoder.decode(&mut bytes).expect("well-formed replies") {
             replies.push(reply);
         }

@@ -39,7 +39,8 @@ pub(super) fn merge(frames: &[Vec<u8>], out: &mut Encoder) {
     // Describe a primary that is not loading: clients wait for `loading:0` before their first
     // request, although it may be for another shard.
     texts.sort_by_key(|text| field(text, "loading") == Some("1"));
-    let (mut merged, mut is_keyspace) = (String::new(), false);
+    let mut merged = String::new();
+    let mut is_keyspace = false;
     for line in texts[0].lines() {
         match line.split_once(':') {
             Some((name, _)) if is_keyspace || has_address(name) => {}

@@ -23,8 +23,10 @@ pub(crate) struct Layout {
 
 impl Layout {
     pub fn new(view: Arc<ClusterView>, previous: Option<&Layout>) -> Layout {
-        let (mut runs, mut unowned) = (Vec::new(), SlotSet::empty());
-        let (mut primaries, mut live) = (Vec::<(NodeId, Slot)>::new(), Vec::new());
+        let mut runs = Vec::new();
+        let mut unowned = SlotSet::empty();
+        let mut primaries = Vec::<(NodeId, Slot)>::new();
+        let mut live = Vec::new();
         for (first, len, owner) in view.runs() {
             runs.push((first, owner.map(|node| node.id)));
             match owner {

@@ -177,7 +177,8 @@ impl<T: Default> Link<T> {
             return;
         }
         self.resume();
-        let (details, db) = (client.shared.details.lock(), client.db.to_string());
+        let details = client.shared.details.lock();
+        let db = client.db.to_string();
         self.command(&[
             b"STATE",
             db.as_bytes(),

@@ -105,7 +105,8 @@ mod tests {
 
     #[test]
     fn key_that_two_nodes_have_is_listed_once() {
-        let (both, mut out) = (b"*2\r\n$1\r\na\r\n$1\r\nb\r\n".to_vec(), Encoder::default());
+        let both = b"*2\r\n$1\r\na\r\n$1\r\nb\r\n".to_vec();
+        let mut out = Encoder::default();
         merge(Merge::Elements, &[both.clone(), b"*1\r\n$1\r\na\r\n".to_vec()], &mut out);
         assert_eq!(out.into_bytes(), both);
     }

@@ -171,7 +171,8 @@ pub(super) struct Round {
 
 impl Round {
     pub fn new(capacity: usize, began: Millis) -> Round {
-        let (requests, parts) = (Vec::with_capacity(capacity), Vec::with_capacity(capacity));
+        let requests = Vec::with_capacity(capacity);
+        let parts = Vec::with_capacity(capacity);
         Round { requests, parts, began, ..Round::default() }
     }
 
@@ -193,7 +194,8 @@ impl Round {
         traits: Traits,
         parts: impl IntoIterator<Item = (Target, Payload)>,
     ) {
-        let (request, first) = (self.requests.len(), self.parts.len());
+        let request = self.requests.len();
+        let first = self.parts.len();
         for (target, payload) in parts {
             let is_optional = matches!(target, Target::Optional(_));
             let traits = if is_optional { Traits::default() } else { traits };
@@ -202,7 +204,8 @@ impl Round {
             self.parts.push(Part { request, target, payload, traits, state: State::Unsent });
         }
         let parts = first..self.parts.len();
-        let (missing, pushes) = (parts.len(), Vec::new());
+        let missing = parts.len();
+        let pushes = Vec::new();
         self.requests.push(Request { reply, parts, missing, in_flight: 0, held: 0, pushes });
     }
 

@@ -38,7 +38,9 @@ impl<'k> BatchLock<'k> {
     ) -> Result<BatchLock<'k>, Reservation> {
         let guard =
             if exclusive { lock.exclusive_unless_reserved()? } else { lock.enter(lane, false) };
-        let (guard, has_token, is_whole) = (Some(guard), exclusive, exclusive);
+        let guard = Some(guard);
+        let has_token = exclusive;
+        let is_whole = exclusive;
         Ok(BatchLock { lock, lane, guard, token: None, has_token, is_whole, reserved: None })
     }
 
@@ -47,7 +49,8 @@ impl<'k> BatchLock<'k> {
     /// a reservation.
     pub fn take_token(&mut self) {
         if !self.has_token {
-            (self.token, self.has_token) = (Some(self.lock.token()), true);
+            self.token = Some(self.lock.token());
+            self.has_token = true;
         }
     }
 
@@ -72,7 +75,8 @@ impl<'k> BatchLock<'k> {
         since: Millis,
         work: Work,
     ) -> (Reservation, UnlockedSlots) {
-        let (reservations, lane) = (self.lock.reservations(), self.lane);
+        let reservations = self.lock.reservations();
+        let lane = self.lane;
         let (own, covered) =
             self.reserved.get_or_insert_with(|| (reservations.begin(lane, since, work), 0));
         own.work = work;
@@ -87,8 +91,10 @@ impl<'k> BatchLock<'k> {
         *covered = db.slot_count();
         reservations.extend(own, scope);
         reservations.record_bytes(own, db.locked_bytes());
-        let (own, unlocked) = (*own, db.unlock_for_suspension());
-        (self.token, self.guard) = (None, None);
+        let own = *own;
+        let unlocked = db.unlock_for_suspension();
+        self.token = None;
+        self.guard = None;
         (own, unlocked)
     }
 
@@ -110,7 +116,9 @@ impl<'k> BatchLock<'k> {
         reservations.first_except(own).map_or(Ok(()), Err)?;
         let guard = self.lock.all_lanes();
         reservations.first_except(own).map_or(Ok(()), Err)?;
-        (self.guard, self.has_token, self.is_whole) = (Some(guard), true, true);
+        self.guard = Some(guard);
+        self.has_token = true;
+        self.is_whole = true;
         Ok(())
     }
 }

@@ -85,7 +85,8 @@ impl KeyCounts {
 
     /// (keys, keys with an expiry). Exact when no thread is writing.
     pub(super) fn sum(&self) -> (usize, usize) {
-        let (mut keys, mut expires) = (0, 0);
+        let mut keys = 0;
+        let mut expires = 0;
         for stripe in self.used_stripes() {
             keys += stripe.keys.load(Ordering::Relaxed);
             expires += stripe.expires.load(Ordering::Relaxed);
@@ -101,7 +102,8 @@ mod tests {
 
     #[test]
     fn each_lane_updates_its_own_stripe_and_the_sum_covers_all() {
-        let (counts, lock) = (KeyCounts::default(), KeyspaceLock::new(STRIPES + 2));
+        let counts = KeyCounts::default();
+        let lock = KeyspaceLock::new(STRIPES + 2);
         for (lane, keys, expires) in [(5, 10, 4), (STRIPES - 1, -3, -1), (STRIPES + 1, 1, 0)] {
             let _guard = lock.enter(lane, false);
             counts.add(keys, expires);

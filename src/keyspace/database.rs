@@ -54,7 +54,8 @@ impl Database {
 
     /// Sets a slot's bit in one bitmap. Returns the old and new number of slots if the bit changed.
     fn set_bit(&self, slot: Slot, expiring: bool, on: bool) -> Option<(usize, usize)> {
-        let (slots, count) = (self.occupancy(expiring), &self.slot_counts.0[usize::from(expiring)]);
+        let slots = self.occupancy(expiring);
+        let count = &self.slot_counts.0[usize::from(expiring)];
         if slots.contains(slot) == on {
             return None;
         }

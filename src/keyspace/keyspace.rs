@@ -201,7 +201,8 @@ impl Keyspace {
         let grown = if metered { store.bytes() as i64 - bytes as i64 } else { 0 };
         drop(store);
         self.accounting.add(grown);
-        let (keys, expires) = (after.0 as i64 - before.0 as i64, after.1 as i64 - before.1 as i64);
+        let keys = after.0 as i64 - before.0 as i64;
+        let expires = after.1 as i64 - before.1 as i64;
         self.count(place.db, keys, expires);
         result
     }
@@ -356,7 +357,8 @@ impl Keyspace {
                 self.hidden.record(slot, &store);
             }
             let hidden = self.hidden.counts(slot);
-            (keys, expires) = (keys.saturating_sub(hidden.0), expires.saturating_sub(hidden.1));
+            keys = keys.saturating_sub(hidden.0);
+            expires = expires.saturating_sub(hidden.1);
         }
         (keys, expires)
     }

@@ -150,7 +150,8 @@ mod tests {
         let inside = AtomicI64::new(0);
         std::thread::scope(|scope| {
             for thread in 0..4 {
-                let (lock, inside) = (&lock, &inside);
+                let lock = &lock;
+                let inside = &inside;
                 scope.spawn(move || {
                     for _ in 0..2000 {
                         let guard = lock.enter(thread, false);

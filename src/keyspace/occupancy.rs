@@ -18,7 +18,8 @@ impl Default for Occupancy {
 
 impl Occupancy {
     pub(super) fn set(&self, slot: Slot, occupied: bool) {
-        let (word, bit) = (&self.0[slot.index() / 64], 1 << (slot.index() % 64));
+        let word = &self.0[slot.index() / 64];
+        let bit = 1 << (slot.index() % 64);
         if occupied {
             word.fetch_or(bit, Ordering::Release);
         } else {
@@ -63,7 +64,8 @@ impl Occupancy {
     /// The slots in the set, ascending. It reads 64 slots at a time.
     #[inline]
     pub(super) fn iter(&self) -> impl Iterator<Item = Slot> {
-        let (mut words, mut bits) = (0, 0_u64);
+        let mut words = 0;
+        let mut bits = 0_u64;
         std::iter::from_fn(move || {
             while bits == 0 {
                 bits = self.0.get(words)?.load(Ordering::Acquire);
@@ -113,7 +115,8 @@ mod tests {
 
     #[test]
     fn every_occupied_slot_is_found_about_equally_often() {
-        let (bits, mut rng) = (Occupancy::default(), Rng::from_seed(1));
+        let bits = Occupancy::default();
+        let mut rng = Rng::from_seed(1);
         assert_eq!(bits.random(bits.iter().count(), &mut rng), None);
         let slots: Vec<Slot> = [0, 1, 63, 64, 9000, 16383].map(|n| Slot::new(n).unwrap()).into();
         slots.iter().for_each(|&slot| bits.set(slot, true));

@@ -61,7 +61,8 @@ impl<'k> ReadAhead<'k> {
 pub(super) fn each_table(keyspace: &Keyspace, db: u8, mut each: impl FnMut(&Table)) {
     let Some(database) = keyspace.allocated(db) else { return };
     let mut slots = database.occupancy(false).iter().filter(|slot| !keyspace.is_hidden(*slot));
-    let (mut window, mut stores) = (Vec::with_capacity(WINDOW), Vec::with_capacity(WINDOW));
+    let mut window = Vec::with_capacity(WINDOW);
+    let mut stores = Vec::with_capacity(WINDOW);
     let is_cached = database.counts().0 < KEYS.start;
     if is_cached {
         return slots.for_each(|slot| each(database.cells.lock(slot).table()));

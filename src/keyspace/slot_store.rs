@@ -394,7 +394,10 @@ impl SlotStore {
     /// Asserts every invariant; for tests.
     pub fn check(&self, hasher: &KeyHasher) {
         self.table.check(hasher);
-        let (mut bytes, mut expires, mut subexpiry, mut position) = (0, 0, 0, Some(0));
+        let mut bytes = 0;
+        let mut expires = 0;
+        let mut subexpiry = 0;
+        let mut position = Some(0);
         while let Some(at) = position {
             position = self.table.scan(at, |entry| {
                 bytes += entry.total_bytes() as u64;

@@ -143,7 +143,8 @@ impl Sweeper {
         self.pacer.record(step.swept.progress);
         if round.db == keyspace.databases() && round.suspended.is_empty() {
             if round.running == 0 {
-                (round.db, step.swept.round_ended) = (0, true);
+                round.db = 0;
+                step.swept.round_ended = true;
                 self.pacer.end_round();
             } else if step.swept.visited == 0 {
                 // Backpressure: writers must not outrun the one thread that sweeps a huge slot.
@@ -164,10 +165,12 @@ impl Round {
             let is_allocated = keyspace.is_allocated(place.db);
             self.slot += BLOCK;
             if !is_allocated || self.slot == Slot::COUNT {
-                (self.db, self.slot) = (self.db + 1, 0);
+                self.db = self.db + 1;
+                self.slot = 0;
             }
             if is_allocated && keyspace.database(place.db).schedule.take(slot, step.now) {
-                let (index, walk) = (keyspace.index_of(place.db), SlotSweep::default());
+                let index = keyspace.index_of(place.db);
+                let walk = SlotSweep::default();
                 return Some(BlockSweep { place, index, walk, walk_ended: false, due: Vec::new() });
             }
             step.swept.visited += 1;
@@ -211,7 +214,9 @@ impl BlockSweep {
     }
 
     fn move_to(&mut self, slot: Slot) {
-        (self.place.slot, self.walk, self.walk_ended) = (slot, SlotSweep::default(), false);
+        self.place.slot = slot;
+        self.walk = SlotSweep::default();
+        self.walk_ended = false;
         self.due.clear();
     }
 
@@ -221,7 +226,8 @@ impl BlockSweep {
         store: &mut SlotStore,
         step: &mut Step<'_, impl FnMut(Place, Removed<'_>)>,
     ) -> bool {
-        let (bytes, from) = (store.entry_bytes(), self.passed());
+        let bytes = store.entry_bytes();
+        let from = self.passed();
         let ended = self.visit(store, step);
         let progress = &mut step.swept.progress;
         progress.freed += bytes.saturating_sub(store.entry_bytes());
@@ -242,7 +248,9 @@ impl BlockSweep {
         store: &mut SlotStore,
         step: &mut Step<'_, impl FnMut(Place, Removed<'_>)>,
     ) -> bool {
-        let (keyspace, now, place) = (step.keyspace, step.now, self.place);
+        let keyspace = step.keyspace;
+        let now = step.now;
+        let place = self.place;
         if store.table().has_steps_left() {
             store.step(STEP_BUCKETS, keyspace.hasher());
         }

@@ -281,7 +281,8 @@ mod tests {
             let policy = Policy { room, min_rate: u64::MAX, timeout: Millis::MAX };
             let mut pacer = Pacer::new(Millis(5));
             for (now, sent) in [(0, 0), (u64::MAX, u64::MAX), (3, 7)] {
-                let (lowest_lag, active_at) = (Some(u64::MAX), Millis::ZERO);
+                let lowest_lag = Some(u64::MAX);
+                let active_at = Millis::ZERO;
                 let seen = Observation { end: u64::MAX, sent, lowest_lag, active_at };
                 assert_eq!(pacer.step(Millis(now), &seen, &policy).is_some(), room.is_some());
             }

@@ -121,7 +121,8 @@ impl Journal {
     /// commands or a part of one.
     pub fn commands(&self) -> impl Iterator<Item = (u8, Commands<'_>)> {
         self.entries.iter().flat_map(move |(db, range)| {
-            let (mut pieces, mut start) = (SmallVec::<[_; 1]>::new(), range.start);
+            let mut pieces = SmallVec::<[_; 1]>::new();
+            let mut start = range.start;
             // Entries are not in byte order: a unit's MULTI is stored behind its commands.
             let first = self.shared.partition_point(|(at, _)| *at < range.start);
             for (at, block) in self.shared[first..].iter().take_while(|(at, _)| *at < range.end) {
@@ -197,7 +198,8 @@ fn put_line(out: &mut Vec<u8>, sigil: u8, value: usize) {
     match value {
         0..10 => out.extend_from_slice(&[sigil, b'0' + value as u8, b'\r', b'\n']),
         10..100 => {
-            let (tens, ones) = (b'0' + (value / 10) as u8, b'0' + (value % 10) as u8);
+            let tens = b'0' + (value / 10) as u8;
+            let ones = b'0' + (value % 10) as u8;
             out.extend_from_slice(&[sigil, tens, ones, b'\r', b'\n']);
         }
         _ => {
@@ -259,7 +261,8 @@ mod tests {
 
     #[test]
     fn large_arguments_are_not_copied() {
-        let (mut journal, mut expected) = (Journal::default(), Vec::new());
+        let mut journal = Journal::default();
+        let mut expected = Vec::new();
         for (db, large) in [(0, vec![1]), (0, vec![]), (0, vec![2, 3]), (1, vec![4]), (1, vec![])] {
             let mut request = OwnedRequest::from_args(["MSET", "key", "small"]);
             for fill in large {
@@ -281,7 +284,8 @@ mod tests {
     #[test]
     fn large_arguments_keep_their_place_inside_multi_and_exec() {
         for large_ones in 0..1 << 5 {
-            let (mut journal, mut expected) = (Journal::default(), Vec::new());
+            let mut journal = Journal::default();
+            let mut expected = Vec::new();
             for unit in [0..2, 2..3, 3..5] {
                 let is_wrapped = unit.len() > 1;
                 expected.extend_from_slice(if is_wrapped { MULTI } else { b"" });

@@ -225,7 +225,8 @@ mod tests {
     #[test]
     fn partial_resync_needs_an_offset_within_the_backlog() {
         let mut rng = Rng::from_seed(3);
-        let (id, other) = (ReplId::random(&mut rng), ReplId::random(&mut rng));
+        let id = ReplId::random(&mut rng);
+        let other = ReplId::random(&mut rng);
         let backlog = BacklogState {
             identity: ReplicationIds::of_primary(id),
             kept_after: Some(100),

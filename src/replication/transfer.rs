@@ -171,7 +171,9 @@ mod tests {
             if !marked {
                 wire.extend(&after);
             }
-            let (mut body, mut content, mut at) = (Body::new(framing), Vec::new(), 0);
+            let mut body = Body::new(framing);
+            let mut content = Vec::new();
+            let mut at = 0;
             let mut cuts = cuts.iter().cycle();
             loop {
                 let cut = (at + cuts.next().expect("it repeats")).min(wire.len());

@@ -158,7 +158,8 @@ impl Batch {
     pub fn encoded<'a>(&self, input: &'a [u8], index: usize) -> Option<&'a [u8]> {
         let Entry { first, count, .. } =
             *self.requests.get(index).filter(|_| !self.has_assembled)?;
-        let (name, last) = (self.spans[first as usize], self.spans[(first + count - 1) as usize]);
+        let name = self.spans[first as usize];
+        let last = self.spans[(first + count - 1) as usize];
         // The fast path accepts no leading zeros, so a header's length follows from its number.
         let header = |number: u32| number.max(1).ilog10() + 4;
         let start = name.start - header(name.len) - header(count);
@@ -192,7 +193,8 @@ impl Batch {
     /// Adds a request that the parser's slow path has assembled, and that starts at offset `begin`
     /// of the input.
     pub(super) fn adopt(&mut self, parts: &mut Parts, begin: usize, wire: usize) {
-        let (first, bigs) = (self.spans.len(), self.bigs.len());
+        let first = self.spans.len();
+        let bigs = self.bigs.len();
         self.spans.extend(parts.spans.drain(..).map(|span| span.shifted(begin, bigs)));
         self.bigs.append(&mut parts.bigs);
         self.has_assembled = true;
@@ -327,7 +329,8 @@ pub struct OwnedRequest {
 impl OwnedRequest {
     /// A request of these arguments, the command's name first.
     pub fn from_args<A: AsRef<[u8]>>(args: impl IntoIterator<Item = A>) -> OwnedRequest {
-        let (args, mut request) = (args.into_iter(), OwnedRequest::default());
+        let args = args.into_iter();
+        let mut request = OwnedRequest::default();
         let count = args.size_hint().0;
         request.spans.reserve_exact(count);
         request.data.reserve(count * USUAL_ARG);

@@ -96,7 +96,8 @@ mod tests {
 
     impl Connection {
         fn new() -> Connection {
-            let (out, queue) = (Encoder::new(Proto::Resp2), OutputQueue::new());
+            let out = Encoder::new(Proto::Resp2);
+            let queue = OutputQueue::new();
             Connection { parser: Parser::new(), batch: Batch::new(), out, queue }
         }
 

@@ -218,8 +218,10 @@ mod tests {
     fn partial_writes_lose_and_repeat_nothing() {
         for seed in seeds(200) {
             let rng = &mut Rng::from_seed(seed);
-            let (mut queue, mut encoder) = (OutputQueue::new(), Encoder::new(Proto::Resp2));
-            let (mut expected, mut sent) = (Vec::new(), Vec::new());
+            let mut queue = OutputQueue::new();
+            let mut encoder = Encoder::new(Proto::Resp2);
+            let mut expected = Vec::new();
+            let mut sent = Vec::new();
             for round in 0..60u8 {
                 let bytes = vec![round; [0, 3, 700, 20_000, 100_000][rng.index(5)]];
                 match rng.below(3) {
@@ -278,7 +280,8 @@ mod tests {
 
     #[test]
     fn a_reply_written_whole_reuses_two_buffers() {
-        let (mut queue, mut encoder) = (OutputQueue::new(), Encoder::new(Proto::Resp2));
+        let mut queue = OutputQueue::new();
+        let mut encoder = Encoder::new(Proto::Resp2);
         let mut seen = std::collections::BTreeSet::new();
         for _ in 0..10 {
             encoder.bulk(&[b'x'; 1000]);

@@ -108,7 +108,8 @@ mod tests {
             "*3\r\n%1\r\n,1.5\r\n~1\r\n_\r\n*0\r\n=5\r\ntxt:a\r\n",
         ];
         for frame in frames {
-            let (input, mut scanner) = (format!("{frame}:1\r\n").into_bytes(), Scanner::default());
+            let input = format!("{frame}:1\r\n").into_bytes();
+            let mut scanner = Scanner::default();
             for len in 0..frame.len() {
                 assert_eq!(scanner.frame_len(&input[..len]), Ok(None), "{frame:?}");
             }

@@ -11,7 +11,8 @@ impl Batch {
     pub fn of_whole_requests(input: &[u8], max: usize) -> Batch {
         // Spans are 32 bits wide.
         let input = &input[..input.len().min(i32::MAX as usize)];
-        let (mut batch, mut at) = (Batch::new(), 0);
+        let mut batch = Batch::new();
+        let mut at = 0;
         while batch.len() < max {
             let first = batch.spans.len();
             let Some(end) = whole_request(input, at, usize::MAX, BIG_ARG - 1, &mut batch) else {

@@ -67,7 +67,8 @@ impl Interpreter {
         let handler = lua.keep();
         let [keys, args] =
             ["KEYS", "ARGV"].map(|name| ArgTable::new(&mut lua.frame(), globals, name));
-        let (pool, compiled) = (PoolView::new(Arc::default()), CompiledScripts::new());
+        let pool = PoolView::new(Arc::default());
+        let compiled = CompiledScripts::new();
         Interpreter { lua, handler, keys, args, pool, compiled, latest: None }
     }
 
@@ -218,7 +219,8 @@ pub(super) fn read_error(frame: &mut Frame<'_>, name: &[u8]) -> ScriptError {
         frame.push_field(error, field.as_bytes()).expect(BOTTOM_HAS_ROOM);
     }
     let is_counted = frame.truth(error + 4);
-    let (is_text, has_line) = (frame.make_string(error + 1), frame.make_string(error + 3));
+    let is_text = frame.make_string(error + 1);
+    let has_line = frame.make_string(error + 3);
     let mut text = if is_text { frame.text(error + 1) } else { b"ERR unknown error" }.to_vec();
     frame.explain_memory_error(&mut text);
     if let (Some(source), true) = (frame.bytes(error + 2), has_line) {

@@ -92,7 +92,9 @@ impl Names {
 
     fn confirm(&mut self, name: &str, ips: Vec<String>, now: Millis) {
         if let Some(entry) = self.0.get_mut(name).filter(|entry| entry.ips[0] == ips[0]) {
-            (entry.ips, entry.confirmed, entry.failed) = (ips, now, None);
+            entry.ips = ips;
+            entry.confirmed = now;
+            entry.failed = None;
             return;
         }
         self.0.retain(|_, entry| entry.failed.is_none() || !ips.contains(&entry.ips[0]));
@@ -166,7 +168,8 @@ mod tests {
     #[test]
     fn a_name_and_its_address_are_the_same_endpoint() {
         let mut names = Names::default();
-        let (name, ip) = (at("db-1"), at("10.0.0.1"));
+        let name = at("db-1");
+        let ip = at("10.0.0.1");
         assert!(!names.is_same(&name, &ip) && !names.knows("db-1") && names.knows("10.0.0.1"));
         names.connected("db-1", "10.0.0.1", Millis(1));
         assert!(names.is_same(&name, &ip) && names.knows("db-1"));
@@ -185,7 +188,8 @@ mod tests {
             names.connected("gone", "10.0.0.1", Millis(1));
             if fails_first {
                 names.resolved("gone", Vec::new(), Millis(2));
-                let (name, ip) = (at("gone"), at("10.0.0.1"));
+                let name = at("gone");
+                let ip = at("10.0.0.1");
                 assert!(names.was_same(&name, &ip) && !names.is_same(&name, &ip));
             }
             names.connected("new", "10.0.0.1", Millis(3));

@@ -133,7 +133,8 @@ impl Group {
 
     /// Casts this sentinel's vote. `epoch` must be later than that of its previous vote.
     pub fn vote(&mut self, cx: &mut Context, candidate: &str, epoch: Epoch) {
-        (self.election.leader, self.election.leader_epoch) = (Some(candidate.to_owned()), epoch);
+        self.election.leader = Some(candidate.to_owned());
+        self.election.leader_epoch = epoch;
         cx.save_epoch(epoch);
         self.emit_text(cx, Level::Warning, "+vote-for-leader", format!("{candidate} {epoch}"));
         if candidate != cx.my_id.to_string() {
@@ -301,13 +302,15 @@ impl Group {
     /// Asks the other sentinels whether the primary is down. During this sentinel's failover, the
     /// same request asks for their votes.
     pub fn ask_others(&mut self, cx: &mut Context, at_once: bool) {
-        let (now, period) = (cx.now, cx.timing.ask_period);
+        let now = cx.now;
+        let period = cx.timing.ask_period;
         let lifetime = Millis(period.0.saturating_mul(REPORT_PERIODS));
         let election = self.failover.as_ref().map(|failover| failover.epoch);
         let is_wanted = self.primary().is_down() || self.is_campaigning();
         for id in self.ids(Kind::Sentinel) {
             let other = self.get_mut(id);
-            let (link, down_report) = (other.link, &mut other.down_report);
+            let link = other.link;
+            let down_report = &mut other.down_report;
             let age = down_report.at.map(|at| now.since(at));
             if age.is_some_and(|age| age > lifetime) {
                 down_report.is_down = false;
@@ -338,7 +341,9 @@ impl Group {
             None => (cx.epoch, "*".to_owned()),
         };
         let primary = &self.primary().address;
-        let (host, port, epoch) = (cx.shown(primary), primary.port.to_string(), epoch.to_string());
+        let host = cx.shown(primary);
+        let port = primary.port.to_string();
+        let epoch = epoch.to_string();
         let command = ["SENTINEL", "is-master-down-by-addr", &host, &port, &epoch, &candidate];
         let group = self.name.clone();
         let reply_kind = ReplyKind::DownReport { group, primary: self.primary, election };
@@ -363,7 +368,8 @@ impl Group {
         down_report.is_down = *is_down == 1;
         down_report.answered_election = election.unwrap_or(down_report.answered_election);
         if leader != "*" && is_plausible {
-            (down_report.leader, down_report.leader_epoch) = (Some(leader.to_owned()), epoch);
+            down_report.leader = Some(leader.to_owned());
+            down_report.leader_epoch = epoch;
         }
         self.advance(cx);
     }

@@ -111,14 +111,17 @@ impl Group {
         if cx.epoch >= EPOCH_MAX {
             return;
         }
-        let (epoch, is_forced) = (cx.epoch.next(), cause == Cause::Operator);
+        let epoch = cx.epoch.next();
+        let is_forced = cause == Cause::Operator;
         self.adopt(cx, epoch);
         let name = if cause == Cause::Tie { "+try-tie-break" } else { "+try-failover" };
         self.emit(cx, Level::Warning, name, self.primary);
         self.election.forget_rival();
         self.forced_epoch = is_forced.then_some(epoch).or(self.forced_epoch);
         self.postpone_failover(cx);
-        let (state, since, started_at) = (State::WaitStart, cx.now, cx.now);
+        let state = State::WaitStart;
+        let since = cx.now;
+        let started_at = cx.now;
         self.failover = Some(Failover {
             cause,
             state,
@@ -162,7 +165,8 @@ impl Group {
 
     fn enter(&mut self, cx: &Context, state: State) {
         let failover = self.failover.as_mut().expect("a failover is under way");
-        (failover.state, failover.since) = (state, cx.now);
+        failover.state = state;
+        failover.since = cx.now;
     }
 
     fn has_waited(&self, cx: &Context, limit: Millis) -> bool {
@@ -226,7 +230,8 @@ impl Group {
         self.election.end_retries();
         self.emit(cx, Level::Warning, "+elected-leader", self.primary);
         if cause == Cause::Tie {
-            (self.config_epoch, self.failover) = (epoch, None);
+            self.config_epoch = epoch;
+            self.failover = None;
             self.election.end_delay();
             cx.save_config();
             return self.broadcast_hello(cx);
@@ -405,7 +410,8 @@ impl Group {
         id: InstanceId,
         primary: Option<InstanceId>,
     ) -> bool {
-        let (server, primary) = (self.get(id), primary.map(|id| self.get(id)));
+        let server = self.get(id);
+        let primary = primary.map(|id| self.get(id));
         let is_safe = |primary: &Instance| {
             primary.is_identified(cx) && self.veto(cx, server, primary).is_none()
         };
@@ -418,12 +424,14 @@ impl Group {
             None => ("NO".to_owned(), "ONE".to_owned()),
         };
         let name_of = |command: &str| self.options.name_of(command);
-        let (client, kill) = (name_of("CLIENT"), &b"KILL"[..]);
+        let client = name_of("CLIENT");
+        let kill = &b"KILL"[..];
         if !cx.links.get(link).has_room() {
             return false;
         }
         cx.ask(link, ReplyKind::Other, &[&name_of("MULTI")]);
-        let (follow, config) = (name_of("SLAVEOF"), name_of("CONFIG"));
+        let follow = name_of("SLAVEOF");
+        let config = name_of("CONFIG");
         cx.ask(link, ReplyKind::Other, &[&follow, host.as_bytes(), port.as_bytes()]);
         cx.ask(link, ReplyKind::Other, &[&config, b"REWRITE"]);
         cx.ask(link, ReplyKind::Other, &[&client, kill, b"TYPE", b"normal"]);

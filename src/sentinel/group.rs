@@ -139,7 +139,8 @@ impl Group {
     pub fn describe(&self, cx: &Context, id: InstanceId) -> String {
         let place =
             |member: &Instance| format!("{} {}", cx.shown(&member.address), member.address.port);
-        let (member, primary) = (self.get(id), self.primary());
+        let member = self.get(id);
+        let primary = self.primary();
         let kind = member.kind.text();
         match member.kind {
             Kind::Primary => format!("{kind} {} {}", self.name, place(member)),
@@ -271,11 +272,13 @@ impl Group {
         report.has_started_guarantee = info.has_started_guarantee;
         report.is_announced = info.is_announced.unwrap_or(report.is_announced);
         if has_moved {
-            (report.primary, report.primary_since) = (primary, now);
+            report.primary = primary;
+            report.primary_since = now;
         }
         let Some(role) = info.role else { return };
         if role != report.role {
-            (report.role, report.role_since) = (role, now);
+            report.role = role;
+            report.role_since = now;
             report.primary_since = now;
             let as_expected = kind.role() == Some(role);
             let name = if as_expected { "+role-change" } else { "-role-change" };
@@ -343,7 +346,8 @@ impl Group {
 
     /// Clears the failover and election state, so that a new failover may start at once.
     fn clear_failover_state(&mut self) {
-        (self.failover, self.odown_since) = (None, None);
+        self.failover = None;
+        self.odown_since = None;
         self.election = Election::after(self.election.leader_epoch());
         for member in self.members.values_mut() {
             member.reconf = super::instance::Reconf::None;

@@ -32,12 +32,15 @@ impl Group {
         if before.is_none_or(|before| before == run_id) {
             return;
         }
-        (member.is_claimed, member.is_refusal_logged) = (false, false);
-        (member.is_replaced, member.report.offset) = (false, 0);
+        member.is_claimed = false;
+        member.is_refusal_logged = false;
+        member.is_replaced = false;
+        member.report.offset = 0;
         if member.kind == Kind::Primary {
             member.rebooted = Some(cx.now);
         } else {
-            (member.report.role_since, member.report.primary_since) = (cx.now, cx.now);
+            member.report.role_since = cx.now;
+            member.report.primary_since = cx.now;
         }
         self.emit(cx, Level::Notice, "+reboot", id);
         self.record_restart_in_failover(cx, id);
@@ -77,7 +80,8 @@ impl Group {
     /// two may belong to different deployments with the same group name, so the server is forgotten
     /// if it has unrelated data. Returns whether it was forgotten.
     pub fn forget_if_unrelated(&mut self, cx: &mut Context, id: InstanceId) -> bool {
-        let (server, primary) = (self.get(id), self.primary());
+        let server = self.get(id);
+        let primary = self.primary();
         if !server.is_unproven || !primary.is_identified(cx) || self.failover.is_some() {
             return false;
         }
@@ -113,7 +117,8 @@ impl Group {
     /// Whether replicating from the primary would replace data with an unrelated, empty dataset.
     /// A primary that was promoted from this data and emptied by its clients does not count.
     pub fn would_wipe(&self, server: &Instance) -> bool {
-        let (source, data) = (&self.primary().report.dataset, &server.report.dataset);
+        let source = &self.primary().report.dataset;
+        let data = &server.report.dataset;
         source.is_empty() && !data.is_empty() && !source.continues(data)
     }
 }

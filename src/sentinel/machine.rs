@@ -123,7 +123,8 @@ impl Machine {
                 self.emit_script_events(events.into_iter().collect());
             }
             Input::ScriptEnded { job, end } => {
-                let (now, timing) = (self.cx.now, self.cx.timing.clone());
+                let now = self.cx.now;
+                let timing = self.cx.timing.clone();
                 let events = self.cx.scripts.ended(job, end, now, &timing);
                 self.emit_script_events(events);
             }
@@ -172,7 +173,8 @@ impl Machine {
                 group.tick(&mut self.cx);
             }
         }
-        let (now, timing) = (self.cx.now, self.cx.timing.clone());
+        let now = self.cx.now;
+        let timing = self.cx.timing.clone();
         let events = self.cx.scripts.tick(now, &timing, &mut self.cx.out);
         self.emit_script_events(events);
     }
@@ -183,7 +185,8 @@ impl Machine {
         let gap = now.since(std::mem::replace(&mut self.last_tick, now));
         let slept = gap > self.cx.timing.tilt_trigger;
         if gap > STALL_MIN && !slept {
-            (self.cx.stall, self.stall_until) = (gap.max(self.cx.stall), now + gap);
+            self.cx.stall = gap.max(self.cx.stall);
+            self.stall_until = now + gap;
         } else if now > self.stall_until {
             self.cx.stall = Millis::ZERO;
         }
@@ -213,7 +216,8 @@ impl Machine {
             Channel::Messages => &mut link.messages,
         };
         if let Some(place) = place {
-            (place.is_open, place.last_received) = (true, now);
+            place.is_open = true;
+            place.last_received = now;
         }
         link.local_ip = local_ip;
         if channel == Channel::Commands {

@@ -41,7 +41,8 @@ impl Group {
     pub fn run_periodic_tasks(&mut self, cx: &mut Context, id: InstanceId) {
         let now = cx.now;
         let member = self.get(id);
-        let (link, port) = (member.link, member.address.port);
+        let link = member.link;
+        let port = member.address.port;
         for dead in cx.links.get(link).dead(now, self.options.down_after, &cx.timing) {
             cx.links.lost(dead, Some(now));
             cx.out.push(Action::Close { connection: dead });
@@ -132,8 +133,11 @@ impl Group {
             0 => cx.environment.port,
             port => port,
         };
-        let (primary, my_id, epoch) = (self.address(), cx.my_id, cx.epoch);
-        let (host, name) = (cx.shown(primary), &self.name);
+        let primary = self.address();
+        let my_id = cx.my_id;
+        let epoch = cx.epoch;
+        let host = cx.shown(primary);
+        let name = &self.name;
         let hello = format!(
             "{ip},{port},{my_id},{epoch},{name},{host},{},{}",
             primary.port, self.config_epoch

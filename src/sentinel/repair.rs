@@ -93,7 +93,8 @@ impl Group {
         let is_authorized = is_own_decision || self.is_confirmed(cx);
         // Discarding unrelated data also needs the quorum: a sentinel that knows no other sentinel
         // is a majority by itself, even if its primary's address is wrong.
-        let (data, source) = (&server.report.dataset, &self.primary().report.dataset);
+        let data = &server.report.dataset;
+        let source = &self.primary().report.dataset;
         let lacks_quorum = !is_own_decision
             && !data.is_empty()
             && !data.is_related(source)
@@ -143,7 +144,8 @@ impl Group {
             return;
         };
         let replica = self.get(id);
-        let (reconf, is_link_up) = (replica.reconf, replica.report.is_link_up);
+        let reconf = replica.reconf;
+        let is_link_up = replica.report.is_link_up;
         let follows = replica.report.primary.as_ref();
         let is_there = follows.is_some_and(|to| cx.names.is_same(to, &self.get(promoted).address));
         if matches!(reconf, Reconf::Sent(_)) && is_there {

@@ -57,7 +57,8 @@ impl Scripts {
         }
         self.next += 1;
         let id = JobId(self.next);
-        let (is_running, is_killed) = (false, false);
+        let is_running = false;
+        let is_killed = false;
         self.jobs.push_back(Job { id, args, at: now, is_running, is_killed, pid: 0, runs: 0 });
     }
 
@@ -84,7 +85,9 @@ impl Scripts {
                 }
             } else if free > 0 && job.at <= now {
                 free -= 1;
-                (job.is_running, job.is_killed, job.at) = (true, false, now);
+                job.is_running = true;
+                job.is_killed = false;
+                job.at = now;
                 job.runs += 1;
                 out.push(Action::RunScript { job: job.id, argv: job.args.clone() });
             }
@@ -119,7 +122,9 @@ impl Scripts {
         let is_retryable = end == ScriptEnd::Code(1) || matches!(end, ScriptEnd::Signal(_));
         if is_retryable && job.runs < RUNS_MAX {
             let delay = timing.script_retry_delay.0.saturating_mul(1 << (job.runs - 1));
-            (job.is_running, job.pid, job.at) = (false, 0, now + Millis(delay));
+            job.is_running = false;
+            job.pid = 0;
+            job.at = now + Millis(delay);
             return events;
         }
         if end != ScriptEnd::Code(0) {
@@ -145,7 +150,8 @@ mod tests {
 
     #[test]
     fn concurrency_is_limited_and_a_full_queue_drops_the_oldest_job() {
-        let (mut scripts, mut out) = (scripts(QUEUE_MAX + 3), Vec::new());
+        let mut scripts = scripts(QUEUE_MAX + 3);
+        let mut out = Vec::new();
         assert_eq!((scripts.jobs.len(), &*scripts.jobs[0].args[0]), (QUEUE_MAX, "/s3"));
         scripts.tick(Millis(1), &Timing::default(), &mut out);
         assert_eq!((out.len(), scripts.running()), (RUNNING_MAX, RUNNING_MAX));
@@ -156,7 +162,8 @@ mod tests {
 
     #[test]
     fn retryable_failure_is_retried_with_exponential_backoff() {
-        let (timing, mut now) = (Timing::default(), Millis(0));
+        let timing = Timing::default();
+        let mut now = Millis(0);
         let mut scripts = scripts(1);
         for run in 1..=RUNS_MAX {
             let mut out = Vec::new();
@@ -174,7 +181,8 @@ mod tests {
 
     #[test]
     fn script_that_runs_too_long_is_killed_once() {
-        let (timing, mut out) = (Timing::default(), Vec::new());
+        let timing = Timing::default();
+        let mut out = Vec::new();
         let mut scripts = scripts(1);
         scripts.tick(Millis(0), &timing, &mut out);
         for late in [60_001, 60_101] {

@@ -37,7 +37,8 @@ pub(super) fn fit_replicas(group: &Group, cx: &Context) -> Vec<InstanceId> {
 /// Whether a replica has never received the group's data: it restarted empty, or it has an
 /// unrelated dataset and does not replicate from the primary.
 fn lacks_the_data(group: &Group, cx: &Context, replica: &Instance) -> bool {
-    let (report, primary) = (&replica.report, group.primary());
+    let report = &replica.report;
+    let primary = group.primary();
     let replicates =
         report.primary.as_ref().is_some_and(|from| cx.names.was_same(from, &primary.address));
     let is_unrelated = primary.report.dataset.replid.is_some()
@@ -46,7 +47,8 @@ fn lacks_the_data(group: &Group, cx: &Context, replica: &Instance) -> bool {
 }
 
 fn is_fit(group: &Group, cx: &Context, replica: &Instance) -> bool {
-    let (now, timing) = (cx.now, &cx.timing);
+    let now = cx.now;
+    let timing = &cx.timing;
     let link = cx.links.get(replica.link);
     let recent = Millis(timing.ping_period.0.saturating_mul(PING_PERIODS));
     let info_life = match group.primary().is_down() {

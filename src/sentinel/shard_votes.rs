@@ -132,7 +132,8 @@ impl Group {
         id: InstanceId,
         request: &SentinelRequest,
     ) -> bool {
-        let (link, replconf) = (self.get(id).link, self.options.name_of("REPLCONF"));
+        let link = self.get(id).link;
+        let replconf = self.options.name_of("REPLCONF");
         let command =
             [&replconf, &b"shard-errand"[..], request.to_string().as_bytes()].map(<[u8]>::to_vec);
         let args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
@@ -144,13 +145,15 @@ impl Group {
         let Some((answer, messages)) = parse_reply(reply) else {
             let server = self.get_mut(id);
             if server.poll_version(cx.now) > 1 {
-                (server.refused_poll_at, server.polled_at) = (Some(cx.now), None);
+                server.refused_poll_at = Some(cx.now);
+                server.polled_at = None;
             } else {
                 server.member = None; // the server is no longer a member
             }
             return;
         };
-        let (me, now) = (answer.me, cx.now);
+        let me = answer.me;
+        let now = cx.now;
         let is_primary = id == self.primary && answer.is_primary;
         // A primary that knows of no term has lost its hard state, and so its data. One that has
         // missed the start of the guarantee cannot tell that from such a loss, and does not serve.

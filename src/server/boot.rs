@@ -229,7 +229,8 @@ fn open_hard_state(
 }
 
 fn log_listening(server: &Server, workers: usize, addresses: &str) {
-    let (version, pid) = (env!("CARGO_PKG_VERSION"), server.identity.pid);
+    let version = env!("CARGO_PKG_VERSION");
+    let pid = server.identity.pid;
     for line in &server.settings.load().loadmodule {
         let module = String::from_utf8_lossy(line);
         tracing::info!(%module, "ignoring `loadmodule` and its arguments: that type is built in");
@@ -335,7 +336,8 @@ fn build(
 /// The kernel's name and release, and the architecture.
 fn os_name() -> String {
     let read = |path: &str| fs::read_to_string(path).unwrap_or_default().trim().to_owned();
-    let (kind, release) = (read("/proc/sys/kernel/ostype"), read("/proc/sys/kernel/osrelease"));
+    let kind = read("/proc/sys/kernel/ostype");
+    let release = read("/proc/sys/kernel/osrelease");
     format!("{kind} {release} {}", std::env::consts::ARCH)
 }
 

@@ -25,7 +25,8 @@ pub(super) async fn prove_secret(
     let secret = secret.ok_or_else(|| io::Error::other("cluster-secret is not set"))?;
     let nonce = proof::random().ok_or_else(|| io::Error::other("no random numbers"))?;
     let process = expected.map(|_| proof::process_id(server.identity.run_id)).unwrap_or_default();
-    let (id, mut message) = (expected.map(|id| id.to_string()).unwrap_or_default(), Vec::new());
+    let id = expected.map(|id| id.to_string()).unwrap_or_default();
+    let mut message = Vec::new();
     let exchange = Exchange::dial(Purpose::Gateway, secret, &process, &nonce, &mut message);
     let mut progress = Progress::Waiting(exchange);
     while let Progress::Waiting(exchange) = progress {
@@ -46,7 +47,8 @@ pub(super) async fn prove_secret(
 /// Sends one request, and reads its reply of up to `len_max` bytes.
 pub(super) async fn call(stream: &mut Stream, request: &[u8], len_max: u64) -> io::Result<Value> {
     stream.write_all(request).await?;
-    let (mut input, mut decoder) = (BytesMut::with_capacity(256), ReplyDecoder::new());
+    let mut input = BytesMut::with_capacity(256);
+    let mut decoder = ReplyDecoder::new();
     let mut stream = stream.take(len_max);
     while stream.read_buf(&mut input).await? > 0 {
         if let Some(reply) = decoder.decode(&mut input).map_err(io::Error::other)? {

@@ -137,7 +137,8 @@ impl GroupState {
     /// # Errors
     /// If the token is malformed.
     pub fn read_records(&mut self, text: &str) -> Result<(), ParseError> {
-        (self.lost, self.former) = (BTreeSet::new(), Vec::new());
+        self.lost = BTreeSet::new();
+        self.former = Vec::new();
         for record in text.split(',') {
             match record.split(':').take(4).collect::<Vec<_>>()[..] {
                 ["lost", id] => drop(self.lost.insert(parse(id)?)),

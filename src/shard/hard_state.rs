@@ -47,7 +47,9 @@ impl HardState {
             self.voted_term.take_if(|_| is_active && exit == Exit::Left);
         }
         self.voted_term = self.voted_term.map(Term::without_generation);
-        (self.requires_quorum, self.mark, self.group.current) = (false, None, None);
+        self.requires_quorum = false;
+        self.mark = None;
+        self.group.current = None;
         self.group.lost.clear();
     }
 }

@@ -52,7 +52,8 @@ impl fmt::Display for SentinelRequest {
         match self {
             SentinelRequest::Poll(poll) => {
                 let SentinelPoll { sentinel, sentinels, members, version, .. } = poll;
-                let (all, term) = (u8::from(poll.all_require_votes), format_optional(poll.term));
+                let all = u8::from(poll.all_require_votes);
+                let term = format_optional(poll.term);
                 write!(f, "visit {sentinel} {sentinels} {all} {term} ")?;
                 let failed = |peer: &Peer| if peer.has_failed { "!" } else { "" };
                 let names = members.iter().map(|peer| format!("{}{}", peer.id, failed(peer)));
@@ -124,7 +125,9 @@ impl fmt::Display for MemberStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let flags = [self.is_primary, self.requires_quorum, self.may_lead, self.is_intact];
         let [primary, quorum, leads, intact] = flags.map(u8::from);
-        let (me, voted_term, list) = (self.me, format_optional(self.voted_term), &self.list);
+        let me = self.me;
+        let voted_term = format_optional(self.voted_term);
+        let list = &self.list;
         write!(f, "{me} {primary} {quorum} {leads} {intact} {voted_term} {list}")
     }
 }

@@ -186,7 +186,8 @@ mod tests {
         let mut proposed = HardState { requires_quorum: true, ..HardState::default() };
         let id = GroupId::random(&mut Rng::from_seed(1));
         proposed.group.current = Some(Group { id, is_active: false });
-        let (mut sentinels, now) = (Sentinels::open(&proposed), Millis(1));
+        let mut sentinels = Sentinels::open(&proposed);
+        let now = Millis(1);
         for (names_other_primary, holds) in
             [(false, false), (true, false), (true, false), (false, false), (false, true)]
         {
@@ -204,9 +205,10 @@ mod tests {
 
     #[test]
     fn guarantee_starts_when_all_sentinels_support_it_and_holds_when_they_know() {
-        let (mut sentinels, now) = (Sentinels::default(), Millis(1));
-        let (off, on) =
-            (HardState::default(), HardState { requires_quorum: true, ..HardState::default() });
+        let mut sentinels = Sentinels::default();
+        let now = Millis(1);
+        let off = HardState::default();
+        let on = HardState { requires_quorum: true, ..HardState::default() };
         sentinels.on_poll(now, poll(1, true, &[]), false);
         assert_eq!(
             sentinels.authority(now, &off),
@@ -236,7 +238,8 @@ mod tests {
 
     #[test]
     fn server_that_lost_its_hard_state_does_not_start_the_guarantee() {
-        let (mut sentinels, now) = (Sentinels::default(), Millis(1));
+        let mut sentinels = Sentinels::default();
+        let now = Millis(1);
         let voted_term = format!("3-{}", id(5)).parse().ok();
         let poll = SentinelPoll { sentinels: 1, term: voted_term, ..poll(1, true, &[]) };
         sentinels.on_poll(now, poll, false);
@@ -253,7 +256,8 @@ mod tests {
 
     #[test]
     fn member_reached_by_one_sentinel_has_not_failed() {
-        let (mut sentinels, now) = (Sentinels::default(), Millis(1));
+        let mut sentinels = Sentinels::default();
+        let now = Millis(1);
         sentinels.on_poll(now, poll(1, true, &[(7, true), (8, true), (9, false)]), true);
         sentinels.on_poll(now, poll(2, true, &[(7, false), (8, true)]), true);
         let failed = |now| {

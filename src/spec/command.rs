@@ -116,7 +116,9 @@ impl CommandSpec {
     /// command without keys.
     #[must_use]
     pub fn legacy_range(&self) -> (i32, i32, i32) {
-        let (mut first, mut last, mut step) = (0i32, 0i32, 0i32);
+        let mut first = 0i32;
+        let mut last = 0i32;
+        let mut step = 0i32;
         let mut seen_open_end = false;
         for key in self.keys {
             let (Begin::Index(at), Find::Range { last_key, step: stride, .. }) =
@@ -126,7 +128,8 @@ impl CommandSpec {
             };
             let at = i32::from(at);
             if first == 0 {
-                (first, step) = (at, i32::from(stride));
+                first = at;
+                step = i32::from(stride);
             } else if at != last + 1 {
                 // Only adjacent ranges can be merged into one.
                 continue;

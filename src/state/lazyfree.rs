@@ -141,7 +141,8 @@ impl LazyFree {
             Garbage::Table(table, _) => Some(table),
             Garbage::Entry(_) => None,
         }));
-        let (mut bytes, mut count) = (0, 0);
+        let mut bytes = 0;
+        let mut count = 0;
         for value in garbage {
             bytes += value.bytes();
             count += objects(&value);
@@ -255,8 +256,10 @@ mod tests {
     #[test]
     fn held_values_are_pending_until_they_are_freed() {
         let entry = || Garbage::Entry(Entry::string(b"key", NewStr::Int(1), None, 0));
-        let (queue, bytes) = (LazyFree::default(), entry().bytes() as u64);
-        let (mut freed, mut queued) = (queue.hold(), queue.hold());
+        let queue = LazyFree::default();
+        let bytes = entry().bytes() as u64;
+        let mut freed = queue.hold();
+        let mut queued = queue.hold();
         freed.push(entry());
         queued.push(entry());
         assert_eq!(queue.pending_bytes(), 2 * bytes);

@@ -270,7 +270,8 @@ fn lru_mode(settings: &Settings) -> LruMode {
     } else if settings.maxmemory_policy.is_adaptive() {
         LruMode::Adaptive
     } else if settings.maxmemory_policy.is_lfu() {
-        let (log_factor, decay_minutes) = (settings.lfu_log_factor, settings.lfu_decay_time);
+        let log_factor = settings.lfu_log_factor;
+        let decay_minutes = settings.lfu_decay_time;
         LruMode::Frequency { log_factor, decay_minutes }
     } else {
         LruMode::LastUse

@@ -70,7 +70,8 @@ pub fn run(arguments: &Arguments) -> ExitCode {
     let threads = usize::from(arguments.threads);
     for (name, workload) in WORKLOADS {
         let server = prepare(workload, arguments);
-        let (mut one, mut several) = (Vec::new(), Vec::new());
+        let mut one = Vec::new();
+        let mut several = Vec::new();
         for round in 0..u64::from(arguments.rounds) {
             one.push(measure(&server, workload, arguments, 1, 2 * round));
             several.push(measure(&server, workload, arguments, threads, 2 * round + 1));
@@ -132,10 +133,12 @@ fn measure(
     let start = Barrier::new(threads);
     let keys = arguments.keys * if workload == Workload::EvictingSet { OVERCOMMIT } else { 1 };
     let work = |index: usize| {
-        let (mut connection, mut request) = (Connection::new(server, index), Request::of(workload));
+        let mut connection = Connection::new(server, index);
+        let mut request = Request::of(workload);
         let mut rng = Rng::from_seed(seed << 16 | index as u64);
         start.wait();
-        let (began, mut requests) = (Instant::now(), 0_u64);
+        let began = Instant::now();
+        let mut requests = 0_u64;
         while began.elapsed() < Duration::from_millis(arguments.millis.into()) {
             for _ in 0..STRIDE {
                 for _ in 0..arguments.pipeline {

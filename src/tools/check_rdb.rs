@@ -53,7 +53,8 @@ impl Sink for Tally {
     /// Reports the key and reads on, so that one run lists all such keys.
     fn unsupported(&mut self, db: u8, key: &[u8], type_name: &str) -> Result<(), Fault> {
         self.unsupported += 1;
-        let (key, type_name) = (key.to_vec(), type_name.to_owned());
+        let key = key.to_vec();
+        let type_name = type_name.to_owned();
         println!("[unsupported] {}", Fault::UnsupportedKey { db, key, type_name });
         Ok(())
     }

@@ -17,13 +17,15 @@ pub(super) fn each_part(
 ) -> u64 {
     let mask = (1 << bits) - 1;
     let count = (count as u64).min(u64::MAX >> bits);
-    let (mut index, mut inner) = (cursor >> bits, cursor & mask);
+    let mut index = cursor >> bits;
+    let mut inner = cursor & mask;
     while index < count {
         inner = part(index as usize, inner, defrag);
         if (1..=mask).contains(&inner) {
             return index << bits | inner;
         }
-        (index, inner) = (index + 1, 0);
+        index = index + 1;
+        inner = 0;
         if defrag.is_exhausted() && index < count {
             return index << bits;
         }
@@ -88,11 +90,14 @@ pub(super) mod testing {
     /// Runs a whole pass that moves everything, in steps of `budget`. Returns the total number of
     /// moves, and the most in one step.
     pub fn pass(budget: usize, mut step: impl FnMut(u64, &mut Defrag) -> u64) -> (u64, u64) {
-        let (mut cursor, mut total, mut most) = (0, 0, 0);
+        let mut cursor = 0;
+        let mut total = 0;
+        let mut most = 0;
         loop {
             let mut defrag = Defrag::moving_everything(budget);
             let next = step(cursor, &mut defrag);
-            (total, most) = (total + defrag.hits, most.max(defrag.hits));
+            total = total + defrag.hits;
+            most = most.max(defrag.hits);
             if next == 0 {
                 return (total, most);
             }

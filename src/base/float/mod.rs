@@ -88,7 +88,8 @@ impl Hex {
             None => (text, 0),
         };
         let mut hex = Hex { negative, mantissa: 0, exponent: power, sticky: false };
-        let (mut any, mut point) = (false, false);
+        let mut any = false;
+        let mut point = false;
         for &byte in digits {
             if byte == b'.' && !point {
                 point = true;

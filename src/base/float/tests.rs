@@ -87,7 +87,8 @@ proptest! {
     fn hexadecimal_doubles_are_exact(bits: u64) {
         let value = f64::from_bits(bits);
         prop_assume!(value.is_finite());
-        let (mantissa, exponent) = (bits & ((1 << 52) - 1), (bits >> 52 & 0x7ff) as i32);
+        let mantissa = bits & ((1 << 52) - 1);
+        let exponent = (bits >> 52 & 0x7ff) as i32;
         let sign = if value.is_sign_negative() { "-" } else { "" };
         let text = match exponent {
             0 => format!("{sign}0x{mantissa:x}p-1074"),

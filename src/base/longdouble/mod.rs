@@ -116,7 +116,8 @@ impl LongDouble {
             }
             _ => (0, low.1 != 0),
         };
-        let (shifted, base) = (shifted | u128::from(lost), u128::from(high.1) << 63);
+        let shifted = shifted | u128::from(lost);
+        let base = u128::from(high.1) << 63;
         let sum = if high.0 == low.0 { base + shifted } else { base - shifted };
         let sum = LongDouble::rounded(high.0, sum, high.2 - 63, false);
         (!sum.is_infinite()).then_some(sum)
@@ -184,7 +185,8 @@ fn round_shift(value: u128, shift: u32) -> u128 {
     if shift > 127 {
         return 0;
     }
-    let (kept, half) = (value >> shift, 1 << (shift - 1));
+    let kept = value >> shift;
+    let half = 1 << (shift - 1);
     let rest = value & (half | (half - 1));
     kept + u128::from(rest > half || rest == half && kept & 1 == 1)
 }

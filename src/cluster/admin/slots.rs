@@ -83,7 +83,8 @@ pub fn take_lost_slots(
     cx.defer_takeover();
     cx.persisted.on_promoted(); // replication has the primary role already
     cx.take_overriding_epoch();
-    let (me, shard) = (cx.my_id(), ReplId::random(&mut cx.rng));
+    let me = cx.my_id();
+    let shard = ReplId::random(&mut cx.rng);
     cx.table.set_shard_id(me, shard);
     open_slots::close_all(cx);
     slots.iter().for_each(|slot| cx.table.assign(slot, me));

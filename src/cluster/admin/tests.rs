@@ -341,7 +341,8 @@ fn slots_shows_endpoints_by_preference() {
         let rest = rest.iter().map(|(key, value)| (bulk(key), bulk(value))).collect();
         Value::Array(vec![endpoint, Value::Int(6379), bulk(PRIMARY), Value::Map(rest)])
     };
-    let (ip, host) = (("ip", "10.0.0.2"), ("hostname", "b.example"));
+    let ip = ("ip", "10.0.0.2");
+    let host = ("hostname", "b.example");
     assert_eq!(with(EndpointType::Ip), node(bulk("10.0.0.2"), &[host]));
     assert_eq!(with(EndpointType::Hostname), node(bulk("b.example"), &[ip]));
     assert_eq!(with(EndpointType::Unknown), node(Value::Null, &[ip, host]));
@@ -362,7 +363,8 @@ fn a_replaced_primary_stays_in_its_shard() {
     assert_eq!(shards.len(), 2);
     let Value::Map(shard) = &shards[1] else { panic!("a map") };
     let text = format!("{shard:?}");
-    let (promoted, failed) = (text.find(REPLICA), text.find(PRIMARY));
+    let promoted = text.find(REPLICA);
+    let failed = text.find(PRIMARY);
     assert!(promoted.is_some() && promoted < failed, "the slots' owner comes first: {text}");
     assert!(text.contains("fail") && text.contains("online"), "{text}");
 }

@@ -54,7 +54,8 @@ fn sender<'a>(inventory: &Inventory<'a>) -> Option<&'a Status> {
 }
 
 fn of_shard(inventory: &Inventory<'_>, shard: &Shard<'_>, node_timeout: Millis) -> Option<Plan> {
-    let (primary, name) = (shard.primary, shard.name());
+    let primary = shard.primary;
+    let name = shard.name();
     let dead_for = primary.dead_for?;
     let listed = || inventory.live().filter_map(|node| node.entry(primary.entry.id));
     let slots = unclaimed(inventory, listed().flat_map(Entry::each_slot));

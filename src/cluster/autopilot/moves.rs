@@ -24,7 +24,9 @@ pub(super) fn plan(inventory: &Inventory<'_>) -> Option<Plan> {
         return None;
     }
     let (from, to, slots) = next_pair(inventory)?;
-    let (source, target, has) = (from.me.name(), to.me.name(), from.me.slot_count());
+    let source = from.me.name();
+    let target = to.me.name();
+    let has = from.me.slot_count();
     // A target refuses slots while it sees the cluster as down, as a new node does for some seconds
     // after it has joined.
     if to.is_down {
@@ -78,7 +80,8 @@ fn room_for(source: &Local, target: &Local) -> u64 {
 /// largest one to the shard with the fewest slots. A smaller one may be only the remainder of a
 /// division, which each round's plan has again, so the slots would move one at a time.
 fn next_pair<'a>(inventory: &Inventory<'a>) -> Option<(&'a Status, &'a Status, SlotSet)> {
-    let (mut owned, mut shares) = (Vec::new(), Vec::new());
+    let mut owned = Vec::new();
+    let mut shares = Vec::new();
     for (shards, weight) in [(&inventory.targets, 1.0), (&inventory.others, 0.0)] {
         for entry in shards.iter().map(|shard| shard.primary.entry) {
             owned.extend(entry.each_slot().map(|slot| Owned { slot, owner: entry.id, size: 1 }));

@@ -84,7 +84,8 @@ impl Pilot {
         let dead = me.others.iter().filter(|it| it.is_failing && poll.get(it.id).is_none());
         let since = |it: &Entry| (it.id, self.dead_since.get(&it.id).copied().unwrap_or(now));
         self.dead_since = dead.map(since).collect();
-        let (clusters, mut repairs) = (poll.clusters(), reconnections(me, poll));
+        let clusters = poll.clusters();
+        let mut repairs = reconnections(me, poll);
         repairs.extend(self.restore_functions(now, me, poll));
         let coordinator = poll.coordinator_of(me).filter(|it| it.me.id != me.me.id);
         // A new node's own table may still lack the shard that needs it.
@@ -147,7 +148,8 @@ impl Pilot {
     /// Records that the latest order has not run, because its token was outdated.
     pub fn on_outdated(&mut self) {
         if let Some(it) = &mut self.attempts {
-            (it.count, it.next_at) = (it.count.saturating_sub(1), Millis::ZERO);
+            it.count = it.count.saturating_sub(1);
+            it.next_at = Millis::ZERO;
         }
     }
 
@@ -170,7 +172,8 @@ impl Pilot {
         repairs: Vec<Order>,
         is_spare: bool,
     ) -> Decision {
-        (self.attempts, self.blocked_since) = (None, None);
+        self.attempts = None;
+        self.blocked_since = None;
         let has_data = me.is_in_shard_with_slots() && me.local.link_problem.is_none();
         let theirs = &coordinator.local;
         let verdict = match theirs.verdict.state {
@@ -209,7 +212,8 @@ impl Pilot {
         before: Option<Vec<NodeId>>,
     ) -> Plan {
         let ids: Vec<_> = poll.all().map(|it| it.me.id).collect();
-        let (found, wanted) = (ids.len(), me.local.shape.unwrap_or_default().nodes());
+        let found = ids.len();
+        let wanted = me.local.shape.unwrap_or_default().nodes();
         if let Some(other) = poll.all().find(|it| it.local.shape != me.local.shape) {
             return reconcile::other_shape(me, other).into();
         }
@@ -295,7 +299,8 @@ impl Pilot {
             plan.order = None;
         } else {
             attempts.count = attempts.count.saturating_add(1);
-            (attempts.next_at, attempts.error) = (now + Token::LIFETIME, None);
+            attempts.next_at = now + Token::LIFETIME;
+            attempts.error = None;
         }
     }
 

@@ -31,7 +31,8 @@ pub(super) fn replace_unwritable(inventory: &Inventory<'_>) -> Option<Plan> {
 /// Reports a node that cannot write its files.
 pub(super) fn unwritable(inventory: &Inventory<'_>) -> Option<Verdict> {
     inventory.live().find_map(|node| {
-        let (name, problem) = (node.me.name(), node.local.write_problem.as_ref()?);
+        let name = node.me.name();
+        let problem = node.local.write_problem.as_ref()?;
         let remedy = "free space on its disk, or see its log";
         Some(State::Blocked.because(format!("{name} {problem}; {remedy}")))
     })
@@ -51,7 +52,8 @@ pub(super) fn spread(inventory: &Inventory<'_>, calm: Millis, is_calm: bool) -> 
             over the zones";
         return Some(State::Working.because(reason).into());
     }
-    let (name, old) = (node.me.name(), shard.name());
+    let name = node.me.name();
+    let old = shard.name();
     let doing = format!("promoting {name} in place of {old}, to spread the primaries");
     Some(Plan::step(node, Step::Failover, doing))
 }
@@ -65,7 +67,8 @@ fn next_failover<'s, 'a>(shards: &'s [Shard<'a>]) -> Option<(&'s Shard<'a>, &'a 
     }
     let count = |zone: &str| counts.get(zone).copied().unwrap_or(0);
     counts.iter().find_map(|(&start, &most)| {
-        let (mut seen, mut zones) = (BTreeSet::from([start]), VecDeque::from([start]));
+        let mut seen = BTreeSet::from([start]);
+        let mut zones = VecDeque::from([start]);
         while let Some(zone) = zones.pop_front() {
             for shard in shards.iter().filter(|shard| shard.primary.entry.zone == zone) {
                 for node in shard.kept_replicas().filter(can_take_over) {

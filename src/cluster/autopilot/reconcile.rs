@@ -112,7 +112,8 @@ fn rejoin(inventory: &Inventory<'_>) -> Option<Plan> {
 }
 
 fn replicate(node: &Status, shard: &Shard<'_>) -> Plan {
-    let (primary, name) = (shard.primary.entry.id, node.me.name());
+    let primary = shard.primary.entry.id;
+    let name = node.me.name();
     if node.entry(primary).is_none_or(|it| it.is_replica) {
         return learning(node, shard.primary.entry).into();
     }
@@ -134,7 +135,8 @@ fn replicate(node: &Status, shard: &Shard<'_>) -> Plan {
 }
 
 fn learning(node: &Status, of: &Entry) -> Verdict {
-    let (name, other) = (node.me.name(), of.name());
+    let name = node.me.name();
+    let other = of.name();
     State::Working.because(format!(
         "waiting until {name} hears from {other}; if this lasts, check their cluster bus ports"
     ))
@@ -247,7 +249,8 @@ fn unsettled(inventory: &Inventory<'_>) -> Option<Verdict> {
     }
     if let Some(node) = inventory.live().find(|node| node.is_migrating && node.me.primary.is_none())
     {
-        let (name, command) = (node.me.name(), "`redpoll cluster migrations`");
+        let name = node.me.name();
+        let command = "`redpoll cluster migrations`";
         return Some(State::Working.because(format!("{name} is migrating slots; see {command}")));
     }
     // Do not wait for agreement on a replica of a lost primary: a new node may never learn of that
@@ -293,7 +296,8 @@ fn move_replica(inventory: &Inventory<'_>) -> Option<Plan> {
 /// Why the target shards cannot take slots yet.
 fn unready(inventory: &Inventory<'_>) -> Option<Verdict> {
     if inventory.missing() > 0 {
-        let (missing, all) = (inventory.missing(), inventory.shape.nodes());
+        let missing = inventory.missing();
+        let all = inventory.shape.nodes();
         let silent = inventory.poll.silent.first().map_or(String::new(), |it| format!(" ({it})"));
         let reason = format!(
             "the cluster lacks {missing} of its {all} nodes{silent}: start them, or see INFO \

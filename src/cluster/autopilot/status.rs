@@ -200,7 +200,8 @@ pub struct Status {
 impl Status {
     #[must_use]
     pub fn of(machine: &Machine, local: Local, now: Millis) -> Status {
-        let (table, jobs) = (machine.table(), machine.jobs());
+        let table = machine.table();
+        let jobs = machine.jobs();
         let others = table.iter().filter(|node| !node.is_me() && !node.is_handshake());
         let failed = jobs.iter().next().filter(|job| job.stage == Stage::Failed);
         let mut status = Status {
@@ -238,7 +239,8 @@ impl Status {
         for it in self.entries() {
             (it.id, it.primary, it.epoch, &it.slots, it.is_failing).hash(&mut hasher);
         }
-        let (listed, local) = (self.membership.as_ref().map(|it| &it.listed), &self.local);
+        let listed = self.membership.as_ref().map(|it| &it.listed);
+        let local = &self.local;
         (listed, self.is_migrating, local.shape, local.is_paused, local.is_founding)
             .hash(&mut hasher);
         (local.gives_up_lost, self.has_lease).hash(&mut hasher);

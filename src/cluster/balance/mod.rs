@@ -120,7 +120,8 @@ pub fn take(slots: &[Owned], sources: &[NodeId], target: NodeId, count: usize) -
     let total: usize = by_source.values().map(Vec::len).sum();
     let count = count.min(total);
     // Rounding the running sum makes the parts add up to `count` exactly.
-    let (mut seen, mut taken) = (0, 0);
+    let mut seen = 0;
+    let mut taken = 0;
     let mut moves = Vec::with_capacity(count);
     for owned in by_source.values() {
         seen += owned.len();

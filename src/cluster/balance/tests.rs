@@ -67,7 +67,8 @@ fn little_is_left_alone() {
     let exact = Precision { threshold: 0.0, target: 0.0 };
     let moves = balance(&slots, &shares(&[1.0; 3]), exact);
     assert!(after(&slots, &moves, 3).iter().all(|has| (5461..=5462).contains(has)));
-    let (level, odd) = (owned(&[5462, 5461, 5461]), shares(&[1.0; 3]));
+    let level = owned(&[5462, 5461, 5461]);
+    let odd = shares(&[1.0; 3]);
     assert_eq!(balance(&level, &odd, exact), [], "it cannot be better");
 }
 

@@ -70,13 +70,15 @@ impl Context {
     pub fn record_vote(&mut self) -> Epoch {
         let epoch = self.current_epoch;
         assert!(epoch > self.last_vote_epoch, "two votes in epoch {epoch}");
-        (self.last_vote_epoch, self.pending.save) = (epoch, true);
+        self.last_vote_epoch = epoch;
+        self.pending.save = true;
         epoch
     }
 
     /// CLUSTER RESET HARD: this node gets a new ID, and all its epochs are 0.
     pub fn reset_identity(&mut self) {
-        (self.current_epoch, self.last_vote_epoch) = (Epoch(0), Epoch(0));
+        self.current_epoch = Epoch(0);
+        self.last_vote_epoch = Epoch(0);
         self.table.reset_identity(NodeId::random(&mut self.rng));
         self.persisted.reset();
     }

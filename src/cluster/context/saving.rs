@@ -96,7 +96,8 @@ impl PersistedState {
 
     /// Resets the state after CLUSTER RESET HARD: the node has a new ID and has announced nothing.
     pub(super) fn reset(&mut self) {
-        (self.durable, self.pending_claim) = (Epoch(0), None);
+        self.durable = Epoch(0);
+        self.pending_claim = None;
         self.deferred.clear();
         if let Some(save) = &mut self.in_progress {
             save.epoch = Epoch(0);
@@ -177,7 +178,8 @@ impl Context {
     pub fn defer_takeover(&mut self) {
         self.defer_claims(true);
         if let Some(pending_claim) = &mut self.persisted.pending_claim {
-            (pending_claim.is_takeover, pending_claim.is_replica) = (true, true);
+            pending_claim.is_takeover = true;
+            pending_claim.is_replica = true;
         }
     }
 
@@ -203,10 +205,12 @@ impl Context {
         self.pending.save = false;
         persisted.began_at = self.now;
         if sync {
-            (persisted.needs_sync, persisted.tried_at) = (false, self.now);
+            persisted.needs_sync = false;
+            persisted.tried_at = self.now;
         }
         persisted.latest += 1;
-        let (number, deferred) = (persisted.latest, std::mem::take(&mut persisted.deferred));
+        let number = persisted.latest;
+        let deferred = std::mem::take(&mut persisted.deferred);
         persisted.in_progress = Some(Save { sync, epoch: self.current_epoch, deferred });
         out.push(Action::Persist { number, sync });
     }
@@ -220,7 +224,8 @@ impl Context {
                 deferred = save.deferred.len(),
                 "nodes.conf save failed: dropping deferred messages"
             );
-            (self.persisted.needs_sync, self.persisted.tried_at) = (true, self.now);
+            self.persisted.needs_sync = true;
+            self.persisted.tried_at = self.now;
             return Some(Err(save.deferred));
         }
         if save.sync {

@@ -82,7 +82,9 @@ impl Candidacy {
     }
 
     fn begin(&mut self, now: Millis, jitter: u64) {
-        (self.since, self.jitter, self.deadline) = (Some(now), jitter, None);
+        self.since = Some(now);
+        self.jitter = jitter;
+        self.deadline = None;
     }
 
     /// Advances this replica's election, if its primary needs to be replaced. Returns whether
@@ -195,7 +197,8 @@ impl Candidacy {
 
     /// Abandons the latest attempt and schedules a retry.
     fn schedule_retry(&mut self, cx: &mut Context) {
-        let (now, validity) = (cx.now, vote_validity(cx));
+        let now = cx.now;
+        let validity = vote_validity(cx);
         self.attempts.retain(|_, attempt| now.since(attempt.asked) <= validity);
         let jitter = cx.rng.below(JITTER << self.failures.min(5));
         self.failures += 1;
@@ -236,7 +239,8 @@ impl Candidacy {
     ) -> bool {
         let voter = header.sender;
         let counts = cx.table.get(voter).is_some_and(Node::is_voter);
-        let (epoch, validity) = (header.current_epoch, vote_validity(cx));
+        let epoch = header.current_epoch;
+        let validity = vote_validity(cx);
         let Some(attempt) = self.attempts.get_mut(&epoch).filter(|_| counts) else {
             return false;
         };

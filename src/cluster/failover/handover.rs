@@ -125,7 +125,8 @@ impl Handover {
             }
             _ if !seen.serves_slots => {
                 info!("failover on shutdown complete: redirecting the remaining clients");
-                let (quiet_at, until) = (now + DRAIN_QUIET, now + DRAIN_MAX);
+                let quiet_at = now + DRAIN_QUIET;
+                let until = now + DRAIN_MAX;
                 self.phase = Phase::Draining { redirects: seen.redirects, quiet_at, until };
                 Step::Wait
             }
@@ -192,7 +193,8 @@ pub fn observe(cx: &Context) -> Observation {
     let is_out = |node: &Node| node.has(NodeFlags::FAILING | NodeFlags::NOFAILOVER);
     let able =
         cx.table.replicas_of(cx.my_id()).filter(|it| it.gossip.outbound.is_some() && !is_out(it));
-    let (me, primary) = (cx.table.me(), cx.table.primary_of(cx.table.me()));
+    let me = cx.table.me();
+    let primary = cx.table.primary_of(cx.table.me());
     let shard = cx.table.replicas_of(primary.id).chain([primary]);
     let reached =
         shard.filter(|it| it.gossip.outbound.is_some() && !it.has(NodeFlags::FAILING)).count();

@@ -59,7 +59,8 @@ impl Health {
             return State::Down(Why::Starting);
         }
         let is_reachable = |node: &&Node| node.is_voter() && !node.has(NodeFlags::FAILING);
-        let (size, reachable) = (cx.table.size(), cx.table.iter().filter(is_reachable).count());
+        let size = cx.table.size();
+        let reachable = cx.table.iter().filter(is_reachable).count();
         if reachable < size / 2 + 1 {
             self.minority_at = Some(cx.now);
             // Without any primaries, the problem is coverage rather than a lost majority.

@@ -230,7 +230,8 @@ fn an_ip_that_does_not_fit_is_not_sent() {
 #[test]
 fn hostile_bytes_are_refused_or_round_trip_but_never_panic() {
     let frames = recorded();
-    let (mut tried, mut accepted) = (0, 0);
+    let mut tried = 0;
+    let mut accepted = 0;
     for seed in seeds(4000) {
         tried += 1;
         let mut rng = Rng::from_seed(seed);

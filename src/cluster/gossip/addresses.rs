@@ -69,7 +69,8 @@ impl Bus {
             return;
         }
         let Some(link) = self.links.get(&link) else { return };
-        let (ip, known) = (&link.local_ip, &cx.table.me().gossip.address.ip);
+        let ip = &link.local_ip;
+        let known = &cx.table.me().gossip.address.ip;
         if ip.is_empty() || ip == known || link.direction == Direction::Outbound {
             return;
         }

@@ -84,7 +84,8 @@ pub(super) fn report_failure(cx: &mut Context, id: NodeId, reporter: NodeId) {
 
 /// Drops a node's expired failure reports and counts the rest.
 pub fn live_reports(cx: &mut Context, id: NodeId) -> usize {
-    let (now, validity) = (cx.now, cx.settings.twice_timeout());
+    let now = cx.now;
+    let validity = cx.settings.twice_timeout();
     let Some(node) = cx.table.gossip_mut(id, KEY) else { return 0 };
     node.drop_old_reports(now, validity);
     node.failure_reports.len()
@@ -131,7 +132,8 @@ fn mark_failed(cx: &mut Context, id: NodeId) {
 /// Clears FAIL on a node that answers again. A primary with slots keeps the flag for a while if
 /// this node has voted for its replica, which may be about to replace it.
 pub(super) fn clear_failure(cx: &mut Context, id: NodeId) {
-    let (now, timeout) = (cx.now, cx.settings.twice_timeout());
+    let now = cx.now;
+    let timeout = cx.settings.twice_timeout();
     let Some(node) = cx.table.get(id) else { return };
     // If this node has not voted for a replica since the failure, it will not do so while it
     // answers the primary's pings, unless the primary has no data and asks to be replaced.

@@ -37,7 +37,8 @@ impl Bus {
     /// own handshake may have timed out, even after it connected. It then treats this node as
     /// unknown and never gossips about it.
     pub(super) fn meet_again(&mut self, cx: &mut Context, id: NodeId) {
-        let (now, timeout) = (cx.now, cx.settings.handshake_timeout());
+        let now = cx.now;
+        let timeout = cx.settings.handshake_timeout();
         let Some(node) = cx.table.gossip_mut(id, KEY) else { return };
         let Some((link, at)) = node.outbound.zip(node.met_at) else { return };
         if node.inbound.is_none() && now.since(at) > timeout {

@@ -19,7 +19,8 @@ impl Bus {
     /// Handles a successful connection attempt. Returns the link if it is now the outbound link to
     /// `id`.
     pub fn connected(&mut self, cx: &mut Context, id: NodeId, opened: Opened) -> Option<LinkId> {
-        let (link, ips) = (opened.link, (opened.peer_ip, opened.local_ip));
+        let link = opened.link;
+        let ips = (opened.peer_ip, opened.local_ip);
         if let Some(probe) = self.probes.get_mut(&id) {
             probe.link = Some(link);
             self.open_link(cx, Direction::Outbound, None, link, ips, opened.is_tls);
@@ -57,7 +58,8 @@ impl Bus {
         let Some(node) = cx.table.gossip_mut(peer, KEY) else { return };
         // A node in handshake changes its ID, so the result of the attempt would not find it.
         if node.outbound == Some(id) && !node.connecting && !node.is_handshake() {
-            (link.is_outdated, node.connecting) = (true, true);
+            link.is_outdated = true;
+            node.connecting = true;
             let (ip, bus_port) = (node.address.ip.clone(), node.address.bus_port);
             cx.emit(Action::Reconnect { node: peer, ip, bus_port });
         }
@@ -72,7 +74,9 @@ impl Bus {
         (peer_ip, local_ip): (String, String),
         is_tls: bool,
     ) {
-        let (created, buffers, is_outdated) = (cx.now, LinkBuffers::default(), false);
+        let created = cx.now;
+        let buffers = LinkBuffers::default();
+        let is_outdated = false;
         let opened =
             BusLink { direction, node, created, peer_ip, local_ip, is_tls, is_outdated, buffers };
         self.links.insert(link, opened);
@@ -88,7 +92,8 @@ impl Bus {
         self.probes.retain(|_, probe| probe.link != Some(id));
         let Some(node) = link.node.and_then(|node| cx.table.gossip_mut(node, KEY)) else { return };
         if node.outbound == Some(id) {
-            (node.outbound, node.reads_announcements) = (None, false);
+            node.outbound = None;
+            node.reads_announcements = false;
             node.unanswered.clear();
         }
         if node.inbound == Some(id) {

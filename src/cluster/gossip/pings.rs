@@ -30,7 +30,8 @@ fn pick(table: &NodeTable, needs: impl Fn(&Node) -> bool) -> Vec<NodeId> {
 impl Bus {
     /// Expires handshakes, enforces the send buffer limit, connects.
     fn maintain_link(&mut self, cx: &mut Context, id: NodeId) {
-        let (now, timeout) = (cx.now, cx.settings.handshake_timeout());
+        let now = cx.now;
+        let timeout = cx.settings.handshake_timeout();
         let Some(node) = cx.table.get(id) else { return };
         if node.has(NodeFlags::NOADDR) {
             // It cannot be pinged, so it times out like a node that does not answer.
@@ -70,7 +71,8 @@ impl Bus {
     /// Gossip spreads the answer, which saves all other nodes that ping. Without this, the PONG
     /// times expire on all nodes at once, and every node then pings every other.
     fn ping_ahead(&mut self, cx: &mut Context) {
-        let (count, early) = (cx.table.node_count(), Millis(cx.settings.half_timeout().0 / 2));
+        let count = cx.table.node_count();
+        let early = Millis(cx.settings.half_timeout().0 / 2);
         if !cx.table.is_large() {
             return;
         }
@@ -91,7 +93,8 @@ impl Bus {
 
     /// Closes a silent link so that it is reopened, sends a due ping, or marks the node as PFAIL.
     fn scan(&mut self, cx: &mut Context, id: NodeId) {
-        let (now, half) = (cx.now, cx.settings.half_timeout());
+        let now = cx.now;
+        let half = cx.settings.half_timeout();
         let timeout = cx.settings.node_timeout;
         let Some(node) = cx.table.get(id) else { return };
         if node.is_handshake() {

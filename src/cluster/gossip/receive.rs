@@ -97,7 +97,8 @@ impl Bus {
             _ => {}
         }
         let sender = cx.table.joined(header.sender).filter(|node| !node.is_me())?;
-        let (sender, before) = (sender.id, sender.gossip.inbound);
+        let before = sender.gossip.inbound;
+        let sender = sender.id;
         if link.direction == Direction::Inbound {
             if let Some(before) = before.filter(|before| *before != link_id) {
                 self.close_link(cx, before); // the peer has replaced it with this link
@@ -112,7 +113,9 @@ impl Bus {
     /// Returns whether the sender's shard ID has changed.
     pub fn read_extensions(&mut self, cx: &mut Context, incoming: Incoming<'_>) -> bool {
         let Incoming { header, heartbeat, .. } = incoming;
-        let (mut hostname, mut nodename, mut shard) = (String::new(), String::new(), None);
+        let mut hostname = String::new();
+        let mut nodename = String::new();
+        let mut shard = None;
         for extension in &heartbeat.extensions {
             match extension {
                 Extension::Hostname(name) => hostname.clone_from(name),
@@ -152,7 +155,8 @@ impl Bus {
 
     /// Applies a heartbeat's gossip entries. `tls` is whether they arrived on a TLS link.
     pub fn apply_gossip(&mut self, cx: &mut Context, incoming: Incoming<'_>, tls: bool) {
-        let (sender, gossip) = (incoming.header.sender, &incoming.heartbeat.gossip);
+        let sender = incoming.header.sender;
+        let gossip = &incoming.heartbeat.gossip;
         let me = cx.my_id();
         let is_voter = cx.table.get(sender).is_some_and(Node::is_voter);
         let is_failing = |entry: &GossipEntry| entry.flags.intersects(NodeFlags::FAILING);
@@ -182,7 +186,8 @@ impl Bus {
         entry: &GossipEntry,
         tls: bool,
     ) {
-        let (now, validity) = (cx.now, cx.settings.twice_timeout());
+        let now = cx.now;
+        let validity = cx.settings.twice_timeout();
         let Some(node) = cx.table.gossip_mut(entry.node, KEY) else {
             return self.add_gossiped_node(cx, entry, tls);
         };

@@ -51,7 +51,8 @@ impl Bus {
             return;
         }
         self.stats.sent[usize::from(frame.body.wire_type())] += links.len() as u64;
-        let (mut encoded, mut is_for_tls) = ([None, None], false);
+        let mut encoded = [None, None];
+        let mut is_for_tls = false;
         for &link in links {
             let tls = self.is_tls(link);
             if std::mem::replace(&mut is_for_tls, tls) != tls {
@@ -87,7 +88,8 @@ impl Bus {
         body: Body,
         message_flags: MessageFlags,
     ) {
-        let (links, mut frame) = (links_to(cx, wanted), frame(cx, body));
+        let links = links_to(cx, wanted);
+        let mut frame = frame(cx, body);
         frame.header.message_flags |= message_flags;
         self.send_frame(cx, &links, frame);
     }
@@ -120,7 +122,8 @@ impl Bus {
     /// peer is alive.
     pub(super) fn greet(&mut self, cx: &mut Context, id: NodeId, link: LinkId) {
         let Some(node) = cx.table.get(id) else { return };
-        let (pending, meet) = (node.gossip.ping_sent, node.has(NodeFlags::MEET));
+        let pending = node.gossip.ping_sent;
+        let meet = node.has(NodeFlags::MEET);
         let kind = if meet { HeartbeatKind::Meet } else { HeartbeatKind::Ping };
         self.send_heartbeat(cx, link, kind);
         if let (Some(pending), Some(node)) = (pending, cx.table.gossip_mut(id, KEY)) {
@@ -142,7 +145,8 @@ impl Bus {
         extra: Option<GossipEntry>,
     ) {
         let Some(known) = self.links.get(&link).filter(|_| !self.is_silent) else { return };
-        let (direction, peer) = (known.direction, known.node);
+        let direction = known.direction;
+        let peer = known.node;
         if kind != HeartbeatKind::Pong
             && direction == Direction::Outbound
             && let Some(node) = peer.and_then(|peer| cx.table.gossip_mut(peer, KEY))
@@ -259,7 +263,8 @@ impl Bus {
 /// The header for an outgoing frame. A replica sends its primary's slots and config epoch. The
 /// ports are in the order for a plain link, see [`Frame::swap_ports`].
 pub fn header(cx: &Context) -> Header {
-    let (me, claim) = (cx.table.me(), cx.claim());
+    let me = cx.table.me();
+    let claim = cx.claim();
     let (port, other_port) = me.gossip.address.wire_ports(false);
     let mut message_flags = MessageFlags::empty();
     let has_guarantee = cx.settings.replicas_to_ack > 0 || cx.shard_hard_state().requires_quorum;

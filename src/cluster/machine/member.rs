@@ -67,7 +67,8 @@ impl Machine {
         if is_transfer_over && self.cx.table.me().is_replica() {
             self.manual.end(&mut self.cx);
         }
-        let (slots, leader) = (output.slots.take(), output.follow.take());
+        let slots = output.slots.take();
+        let leader = output.follow.take();
         self.bridge.apply_output(&mut self.cx, &mut self.bus, output);
         if let Some(status) = slots {
             self.log.on_status(&mut self.cx, &mut self.bus, &mut self.jobs, status);

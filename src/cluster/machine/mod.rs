@@ -116,8 +116,8 @@ impl Machine {
         if saved.table.me().shard.is_none() {
             saved.table.set_shard_id(saved.table.my_id(), ReplId::random(&mut rng));
         }
-        let (grants, wait) =
-            (std::mem::take(&mut saved.grants), TakeoverWait::at_start(&saved.table));
+        let grants = std::mem::take(&mut saved.grants);
+        let wait = TakeoverWait::at_start(&saved.table);
         let mut machine = Machine {
             bridge: Bridge::open(&saved.hard_state),
             cx: Context::new(settings, saved, rng, now),
@@ -275,7 +275,8 @@ impl Machine {
 
     /// Handles the end of loading. `slots` are the slots that contain keys.
     fn on_loaded(&mut self, slots: &SlotSet) {
-        (self.cx.dataset.is_loaded, self.cx.dataset.had_keys) = (true, !slots.is_empty());
+        self.cx.dataset.is_loaded = true;
+        self.cx.dataset.had_keys = !slots.is_empty();
         self.cx.refresh_view();
         self.wait.on_loaded(&mut self.cx, &mut self.bus, slots);
         self.by_epoch.adopt_loaded(&mut self.cx, slots);

@@ -74,7 +74,9 @@ impl Machine {
 
     /// The text of CLUSTER INFO.
     fn info_text(&self) -> String {
-        let (mut assigned, mut pfail, mut fail) = (0, 0, 0);
+        let mut assigned = 0;
+        let mut pfail = 0;
+        let mut fail = 0;
         for node in self.cx.table.iter() {
             assigned += node.slot_count;
             if node.has(NodeFlags::FAIL) {
@@ -123,7 +125,8 @@ impl Machine {
     /// The current contents of `nodes.conf`.
     #[must_use]
     pub fn saved_text(&self) -> String {
-        let (current, last_vote) = (self.cx.current_epoch(), self.cx.last_vote_epoch());
+        let current = self.cx.current_epoch();
+        let last_vote = self.cx.last_vote_epoch();
         let mut text = nodes_conf::render(&self.cx.table, current, last_vote);
         nodes_conf::add_hard_state(&mut text, self.cx.shard_hard_state());
         nodes_conf::add_moves(&mut text, &self.cx.table.open().arriving, &self.jobs.grants());

@@ -45,7 +45,8 @@ impl Machine {
     }
 
     fn judge_old_data(&self, primary: NodeId) -> OldData {
-        let (table, me) = (&self.cx.table, self.cx.table.me());
+        let table = &self.cx.table;
+        let me = self.cx.table.me();
         if me.primary == Some(primary) || table.shares_shard(me.id, primary) {
             OldData::SameShard
         } else if self.cx.settings.gives_up_lost {
@@ -59,8 +60,8 @@ impl Machine {
     pub(super) fn promote(&mut self) {
         let me = self.cx.my_id();
         let Some(old) = self.cx.table.me().primary else { return };
-        let (epoch, offset) =
-            (self.cx.table.me().config_epoch.0, self.cx.table.me().gossip.replication_offset);
+        let epoch = self.cx.table.me().config_epoch.0;
+        let offset = self.cx.table.me().gossip.replication_offset;
         info!(old_primary = %old, epoch, offset, "promoted to primary");
         self.cx.defer_takeover();
         let slots = self.cx.table.get(old).map(|node| node.slots.clone()).unwrap_or_default();

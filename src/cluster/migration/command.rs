@@ -89,8 +89,11 @@ impl Fields {
     /// # Errors
     /// If the arguments have another form.
     pub fn read(args: &[&[u8]]) -> Result<Fields, AdminError> {
-        let (mut job, mut source, mut state) = (None, None, None);
-        let (mut found, mut at) = (Vec::new(), 0);
+        let mut job = None;
+        let mut source = None;
+        let mut state = None;
+        let mut found = Vec::new();
+        let mut at = 0;
         while let Some(name) = args.get(at) {
             let value = args.get(at + 1);
             let id = value.copied().unwrap_or_default();
@@ -108,7 +111,8 @@ impl Fields {
                 b"message" => {}
                 b"slotsrange" if found.is_empty() => {
                     let (read, used) = read_ranges(&args[at - 1..])?;
-                    (found, at) = (read, at - 1 + used);
+                    found = read;
+                    at = at - 1 + used;
                 }
                 _ => return Err(AdminError::Syntax),
             }
@@ -181,7 +185,8 @@ impl Command {
     /// # Errors
     /// If the arguments have another form.
     pub fn migrate(args: &[&[u8]]) -> Result<Command, AdminError> {
-        let (mut blocks, mut rest) = (Vec::new(), args);
+        let mut blocks = Vec::new();
+        let mut rest = args;
         while let Some((first, more)) = rest.split_first() {
             // valkey-cli 9.1 sends this keyword with its terminating zero byte.
             if !first.strip_suffix(b"\0").unwrap_or(first).eq_ignore_ascii_case(b"slotsrange") {

@@ -80,7 +80,8 @@ fn target_of(cx: &Context, name: &str) -> Result<NodeId, JobError> {
 
 fn begin_export(cx: &mut Context, jobs: &mut Jobs, block: &Block, target: NodeId) {
     let id = block.name.unwrap_or_else(|| JobId::random(&mut cx.rng));
-    let (source, now) = (cx.my_id(), cx.now);
+    let source = cx.my_id();
+    let now = cx.now;
     let route = route_to(cx, target, block.ranges.clone()).expect("the target was validated");
     jobs.add(cx, Job::new(id, Side::Export, (source, target), block.ranges.clone(), now));
     cx.order(Order::Export(id, ExportCommand::Begin(Box::new(route))));
@@ -161,7 +162,9 @@ pub fn yield_to_manual_failover(cx: &mut Context, jobs: &mut Jobs, log: &mut ByL
 pub(super) fn review(cx: &mut Context, jobs: &mut Jobs, log: &mut ByLog, id: JobId) {
     let me = cx.my_id();
     let Some(job) = jobs.get_mut(id) else { return };
-    let (slots, target, is_given) = (job.slots.clone(), job.target, job.is_granted());
+    let slots = job.slots.clone();
+    let target = job.target;
+    let is_given = job.is_granted();
     if job.awaits_decision() {
         if cx.table.me().is_replica() {
             let message = "A failover occurred: the new primary completes or aborts the export";
@@ -184,10 +187,13 @@ pub(super) fn review(cx: &mut Context, jobs: &mut Jobs, log: &mut ByLog, id: Job
 
 pub(super) fn tick(parts: &mut Parts<'_>, id: JobId) {
     let Parts { cx, bus, jobs, log, lease, .. } = parts;
-    let (now, settings) = (cx.now, &cx.settings);
-    let (timeout, pause_max) = (settings.job_timeout, settings.job_pause_max);
+    let now = cx.now;
+    let settings = &cx.settings;
+    let timeout = settings.job_timeout;
+    let pause_max = settings.job_pause_max;
     let Some(job) = jobs.get_mut(id) else { return };
-    let (waited, silent) = (now.since(job.since), now.since(job.last_received));
+    let waited = now.since(job.since);
+    let silent = now.since(job.last_received);
     match job.stage {
         _ if job.awaits_decision() => {}
         Stage::Granted | Stage::Unsettled => grant::tick(cx, bus, jobs, lease, id),

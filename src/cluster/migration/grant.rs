@@ -27,9 +27,12 @@ pub(super) fn grant_slots(cx: &mut Context, jobs: &mut Jobs, log: &mut ByLog, id
     if log.decides(cx) {
         return log.release_export(cx, jobs, id);
     }
-    let (epoch, now) = (cx.table.me().config_epoch, cx.now);
+    let epoch = cx.table.me().config_epoch;
+    let now = cx.now;
     if let Some(job) = jobs.get_mut(id) {
-        (job.granted_in, job.last_received, job.is_outside_guarantee) = (epoch, now, true);
+        job.granted_in = epoch;
+        job.last_received = now;
+        job.is_outside_guarantee = true;
         job.target_log = None;
     }
     jobs.enter_stage(cx, id, Stage::Granted);
@@ -73,7 +76,9 @@ pub(super) fn tick(cx: &mut Context, bus: &mut Bus, jobs: &mut Jobs, lease: &Lea
     if !is_in_touch {
         job.last_received = now;
     }
-    let (target, stage, claimed_by) = (job.target, job.stage, job.last_received + timeout);
+    let target = job.target;
+    let stage = job.stage;
+    let claimed_by = job.last_received + timeout;
     if now <= claimed_by {
         return;
     }

@@ -27,7 +27,8 @@ const GRANT_WHILE_DOWN: &str = "The target saw the cluster as down when the slot
 pub(super) fn establish(parts: &mut Parts<'_>, job: Job, slots: SlotSet) -> Result<(), JobError> {
     let Parts { cx, jobs, log, .. } = parts;
     export::may_migrate(cx)?;
-    let (id, source) = (job.id, job.source);
+    let id = job.id;
+    let source = job.source;
     if source == cx.my_id() {
         return Err(JobError::FromMyself);
     }
@@ -72,7 +73,9 @@ fn request_pause(parts: &mut Parts<'_>, id: JobId, client: u64) {
 pub(super) fn on_source_message(parts: &mut Parts<'_>, client: u64, message: SourceMessage) {
     let Parts { cx, jobs, log, .. } = parts;
     let Some(job) = jobs.by_client(client) else { return };
-    let (id, stage, source) = (job.id, job.stage, job.source);
+    let id = job.id;
+    let stage = job.stage;
+    let source = job.source;
     job.last_received = cx.now;
     match (message, stage) {
         (SourceMessage::Ack, Stage::WaitingForAck) => {
@@ -106,7 +109,9 @@ pub(super) fn on_source_message(parts: &mut Parts<'_>, client: u64, message: Sou
 /// then take them back before the claim has reached all nodes.
 fn take_granted(cx: &mut Context, jobs: &mut Jobs, log: &mut ByLog, id: JobId) {
     let Some(job) = jobs.get_mut(id) else { return };
-    let (slots, asked, given_in) = (job.slots.clone(), job.since, job.granted_in);
+    let slots = job.slots.clone();
+    let asked = job.since;
+    let given_in = job.granted_in;
     let is_transfer = job.transfer.is_some();
     job.is_outside_guarantee = !is_transfer;
     // A source that has released the slots in its log never takes them back by itself.
@@ -164,7 +169,9 @@ pub fn serve_taken(cx: &mut Context, jobs: &mut Jobs, log: &mut ByLog) {
 
 pub(super) fn review(cx: &mut Context, jobs: &mut Jobs, log: &mut ByLog, id: JobId) {
     let Some(job) = jobs.get_mut(id) else { return };
-    let (slots, source, stage) = (job.slots.clone(), job.source, job.stage);
+    let slots = job.slots.clone();
+    let source = job.source;
+    let stage = job.stage;
     if stage == Stage::Granted {
         let owner = cx.table.served_by();
         if slots.iter().any(|slot| cx.table.owner_id(slot) != Some(owner)) {
@@ -181,7 +188,8 @@ pub(super) fn review(cx: &mut Context, jobs: &mut Jobs, log: &mut ByLog, id: Job
 
 pub(super) fn tick(parts: &mut Parts<'_>, id: JobId) {
     let Parts { cx, jobs, log, .. } = parts;
-    let (now, timeout) = (cx.now, cx.settings.job_timeout);
+    let now = cx.now;
+    let timeout = cx.settings.job_timeout;
     let guarantee_timeout = cx.settings.grant_timeout();
     let problem = target::write_problem(cx);
     let Some(job) = jobs.get_mut(id) else { return };

@@ -98,7 +98,8 @@ pub(super) fn run(parts: &mut Parts<'_>, command: &Command) -> Result<Value, Adm
         Command::KeysCounted { slot, is_empty } => log.on_keys_counted(cx, jobs, *slot, *is_empty),
         Command::Pause { jobs: names, on } => export::pause(parts, names, *on)?,
         Command::Establish { client, job, source, slots, ranges } => {
-            let (side, nodes) = (Side::Import { client: *client }, (*source, cx.my_id()));
+            let side = Side::Import { client: *client };
+            let nodes = (*source, cx.my_id());
             let job = Job::new(*job, side, nodes, ranges.clone(), cx.now);
             import::establish(parts, job, slots.clone())?;
         }

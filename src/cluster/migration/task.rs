@@ -82,7 +82,8 @@ impl Tasks {
         if jobs.running().next().is_some() {
             return Err(JobError::TaskInProgress.into());
         }
-        let (id, now) = (JobId::random(&mut cx.rng), cx.now);
+        let id = JobId::random(&mut cx.rng);
+        let now = cx.now;
         let task = Task { id, slots: slots.clone(), source, ..Task::default() };
         self.list.push_front(Task { created: now, asks_at: now, ..task });
         self.tick(cx, jobs);
@@ -91,7 +92,8 @@ impl Tasks {
 
     /// Updates the tasks from their jobs' outcomes, and starts the attempts that are due.
     pub fn tick(&mut self, cx: &mut Context, jobs: &Jobs) {
-        let (now, me) = (cx.now, cx.my_id());
+        let now = cx.now;
+        let me = cx.my_id();
         for task in &mut self.list {
             let job = jobs.iter().find(|job| job.id == task.id && job.is_import());
             let is_running = job.is_some_and(|job| !job.stage.is_over());
@@ -111,7 +113,9 @@ impl Tasks {
             } else if !task.is_asked && now >= task.asks_at {
                 match owner {
                     Ok(owner) => {
-                        (task.source, task.is_asked, task.asks_at) = (owner, true, now);
+                        task.source = owner;
+                        task.is_asked = true;
+                        task.asks_at = now;
                         let route = export::route_to(cx, owner, ranges(&task.slots));
                         cx.order(Order::RequestExport(task.id, Box::new(route.expect("an owner"))));
                     }
@@ -142,7 +146,8 @@ impl Tasks {
         let mut cancelled = Vec::new();
         for task in self.list.iter_mut().filter(|task| task.ended.is_none()) {
             if name.is_none_or(|name| task.id.to_string() == name) {
-                (task.ended, task.is_cancelled) = (Some(now), true);
+                task.ended = Some(now);
+                task.is_cancelled = true;
                 cancelled.push(task.id);
             }
         }
@@ -164,8 +169,10 @@ impl Task {
     /// Records a failed attempt and schedules the next.
     fn fail(&mut self, now: Millis, reason: String) {
         tracing::info!(task = %self.id, reason, "slot import failed, retrying");
-        (self.is_asked, self.asks_at) = (false, now + RETRY);
-        (self.retries, self.last_error) = (self.retries + 1, reason);
+        self.is_asked = false;
+        self.asks_at = now + RETRY;
+        self.retries = self.retries + 1;
+        self.last_error = reason;
     }
 
     fn describe(&self, me: NodeId, jobs: &Jobs) -> Value {

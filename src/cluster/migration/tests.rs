@@ -44,7 +44,8 @@ fn machine_with_peers(me: &str, open: &str, others: [&str; 2]) -> Machine {
 }
 
 fn run(machine: &mut Machine, command: Command) -> (Result<Value, AdminError>, Vec<Action>) {
-    let (cx, mut actions) = (AdminContext { keys: &NoKeys, tls: false }, Vec::new());
+    let cx = AdminContext { keys: &NoKeys, tls: false };
+    let mut actions = Vec::new();
     let answer = machine.admin(NOW, &Admin::Migration(command), cx, &mut actions);
     (answer, actions)
 }
@@ -93,7 +94,8 @@ fn invalid_migrations_are_rejected_with_valkeys_errors() {
 fn establish(source: &str, slots: (u16, u16)) -> Command {
     let slot = |number| Slot::new(number).expect("a slot");
     let ranges = vec![(slot(slots.0), slot(slots.1))];
-    let (job, source) = (JOB.parse().expect("an id"), source.parse().expect("an id"));
+    let job = JOB.parse().expect("an id");
+    let source = source.parse().expect("an id");
     Command::Establish { client: 7, job, source, slots: all_of(&ranges), ranges }
 }
 
@@ -188,7 +190,8 @@ fn failed_target_is_given_up_by_an_operator_alone(mut source: Machine) {
     source.step(NOW + Millis(600_000), Input::Tick, &mut Vec::new());
     assert_eq!((stage(&source), is_served(&source)), (Some(Stage::Unsettled), false));
     assert!(source.jobs().paused_slots().is_empty(), "clients get an error, and do not wait");
-    let (cancel, cx) = (Command::Cancel(Vec::new()), AdminContext { keys: &NoKeys, tls: false });
+    let cancel = Command::Cancel(Vec::new());
+    let cx = AdminContext { keys: &NoKeys, tls: false };
     let now = NOW + Millis(600_000);
     source.admin(now, &Admin::Migration(cancel), cx, &mut Vec::new()).expect("there is one");
     save(&mut source, NOW + Millis(600_001));

@@ -133,7 +133,9 @@ fn neighboring_rounds_allow_each_others_links_and_the_ends_do_not() {
         allows_mixed_tls,
         ..LinkPolicy::default()
     };
-    let (off, one, two) = (policy("", "", false), policy("1", "", false), policy("2", "", false));
+    let off = policy("", "", false);
+    let one = policy("1", "", false);
+    let two = policy("2", "", false);
     for rounds in [
         [tls(false, false), tls(false, true), tls(true, true), tls(true, false)],
         [off, policy("", "1", false), policy("1", "", true), one.clone()],

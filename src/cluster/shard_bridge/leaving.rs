@@ -37,7 +37,8 @@ impl Bridge {
             _ => {
                 let primary = target.map(tracing::field::display);
                 info!(primary, "waiting for this shard to release this node");
-                let (request, since) = (cx.rng.below(u64::MAX), cx.now);
+                let request = cx.rng.below(u64::MAX);
+                let since = cx.now;
                 self.pending_move = Some(PendingMove { target, reason, request, since });
                 self.tick_member_now(cx, log);
             }
@@ -106,7 +107,8 @@ impl Bridge {
     /// shard ID. If that primary has slots, it may have joined another shard and been promoted
     /// there, and this node has none of that shard's data. A member stays if its own log has slots.
     pub fn leaves_with(&self, cx: &Context, primary: &Node) -> bool {
-        let (me, hard_state) = (cx.table.me(), cx.shard_hard_state());
+        let me = cx.table.me();
+        let hard_state = cx.shard_hard_state();
         let has_moved = me.primary == Some(primary.id) && me.shard != primary.shard;
         let is_drained = hard_state.group.active().is_some()
             && cx.slot_state().is_none_or(|state| state.is_drained());
@@ -136,7 +138,8 @@ impl Bridge {
     /// Drops the move if it has timed out or is no longer wanted.
     pub fn take_released_move(&mut self, cx: &Context, log: &ByLog) -> Option<PendingMove> {
         let pending @ PendingMove { target, reason, request, since } = self.pending_move?;
-        let (me, primary) = (cx.table.me(), cx.table.primary_of(cx.table.me()));
+        let me = cx.table.me();
+        let primary = cx.table.primary_of(cx.table.me());
         let resolve = |id| cx.table.get(id).map(|node| cx.table.primary_of(node).id);
         let new_primary = target.and_then(resolve).filter(|id| *id != me.id);
         let is_possible = if target.is_some() { new_primary.is_some() } else { me.is_replica() };
@@ -163,7 +166,8 @@ impl Bridge {
     /// each other. That happens if one yields to a slot claim and the other to a `Leads` message.
     /// The node with the lower ID breaks the cycle.
     pub fn must_break_cycle(&mut self, cx: &Context) -> bool {
-        let (me, primary) = (cx.my_id(), cx.table.primary_of(cx.table.me()));
+        let me = cx.my_id();
+        let primary = cx.table.primary_of(cx.table.me());
         let is_cycle = primary.primary == Some(me) && cx.shard_hard_state().requires_quorum;
         let is_mine = is_cycle && me < primary.id;
         self.cycle_runs = if is_mine { self.cycle_runs + 1 } else { 0 };

@@ -21,7 +21,8 @@ impl Bridge {
         message: &ShardMessage,
     ) {
         let output = cx.member();
-        let (groups, me) = (&output.hard_state.group, cx.table.me());
+        let groups = &output.hard_state.group;
+        let me = cx.table.me();
         // This node has no record of a group that was only proposed when it ended here, or that it
         // left long ago. A probe from another shard shows that a member list still names it.
         let shard = sender.and_then(|id| cx.table.get(id)?.shard);
@@ -65,7 +66,8 @@ pub(super) fn send_shard_message(cx: &mut Context, bus: &Bus, to: NodeId, messag
 /// in its shard.
 pub fn announce_leadership(cx: &mut Context, bus: &Bus) {
     let Some(leading) = cx.member().leading else { return };
-    let (me, output) = (cx.table.me(), cx.member());
+    let me = cx.table.me();
+    let output = cx.member();
     let is_astray = |node: &&Node| {
         let primary = cx.table.primary_of(node);
         let is_of_shard = node.shard == me.shard || cx.is_shard_member(node.id);

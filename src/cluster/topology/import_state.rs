@@ -57,7 +57,8 @@ impl FromStr for Text {
 
 fn parse(text: &str) -> Option<(JobId, ImportState)> {
     let mut parts = text.split(':');
-    let (job, peer) = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
+    let job = parts.next()?.parse().ok()?;
+    let peer = parts.next()?.parse().ok()?;
     let granted = match parts.next()? {
         "-" => None,
         epoch => Some(ConfigEpoch(epoch.parse().ok()?)),

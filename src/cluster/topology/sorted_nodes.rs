@@ -94,7 +94,8 @@ mod tests {
         fn ids_with_the_same_prefix_stay_distinct(
             history in prop::collection::vec((0..4, 0..4), 0..60)
         ) {
-            let (mut sorted, mut model) = (SortedNodes::default(), BTreeSet::new());
+            let mut sorted = SortedNodes::default();
+            let mut model = BTreeSet::new();
             for (first, last) in history {
                 let id: NodeId = format!("{first}{last:039}").parse().expect("an id");
                 prop_assert_eq!(sorted.get(id).map(|node| node.id), model.get(&id).copied());

@@ -136,7 +136,8 @@ fn is_allowed(
     request: RawRequest<'_>,
     client: &Client,
 ) -> CmdResult<()> {
-    let (flags, name) = (command.flags, command.spec.name);
+    let flags = command.flags;
+    let name = command.spec.name;
     if client.flags.contains(ClientFlags::MULTI) && flags.contains(Flags::NO_MULTI) {
         return Err(CmdError::text("ERR Command not allowed inside a transaction"));
     }

@@ -59,7 +59,8 @@ const PAUSES: Condition =
 
 /// All conditions that activate a check, a pause or a redirect to the primary.
 const CHECKED_CONDITIONS: Condition = {
-    let (mut any, mut at) = (PAUSES.union(Condition::REPLICA), 0);
+    let mut any = PAUSES.union(Condition::REPLICA);
+    let mut at = 0;
     while at < CHECKS.len() {
         any = any.union(CHECKS[at].on);
         at += 1;

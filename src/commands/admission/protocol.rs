@@ -31,7 +31,9 @@ pub fn report_protocol_error(
     error: ProtocolError,
     out: &mut Encoder,
 ) {
-    let (client, worker, stats) = (client.shared.id, client.shared.worker(), &server.stats);
+    let worker = client.shared.worker();
+    let client = client.shared.id;
+    let stats = &server.stats;
     match error.reply() {
         Some(reply) => {
             tracing::debug!(client, %error, "protocol error");

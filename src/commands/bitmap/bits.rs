@@ -104,7 +104,8 @@ pub fn get(bytes: &[u8], offset: usize) -> bool {
 /// If `offset` is past the end.
 #[inline]
 pub fn set(bytes: &mut [u8], offset: usize, bit: bool) -> bool {
-    let (byte, mask) = (&mut bytes[offset / 8], 0x80 >> (offset % 8));
+    let byte = &mut bytes[offset / 8];
+    let mask = 0x80 >> (offset % 8);
     let was = *byte & mask != 0;
     *byte = if bit { *byte | mask } else { *byte & !mask };
     was
@@ -256,7 +257,8 @@ mod tests {
                     assert_eq!(joined(&a, &b, how, len), expected);
                 });
             }
-            let (not, both) = (bit_by_bit(a.len(), &|a, _| !a), bit_by_bit(len, &|a, b| a & b));
+            let not = bit_by_bit(a.len(), &|a, _| !a);
+            let both = bit_by_bit(len, &|a, b| a & b);
             with_each_level(|| {
                 assert_eq!(inverted(&a), not);
                 let mut common = vec![0; len];

@@ -68,7 +68,8 @@ pub const INSERT: Command = Command::new(
 
 fn insert(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let key = args.key()?;
-    let (mut options, mut may_create) = (Options::default(), true);
+    let mut options = Options::default();
+    let mut may_create = true;
     while let Some(token) = args.token() {
         match token.upper() {
             b"CAPACITY" => options.read_capacity(args)?,
@@ -93,7 +94,8 @@ fn add_many(
     args: &mut Args<'_>,
     creation: Option<Options>,
 ) -> CmdResult<Reply> {
-    let (mark, count) = (cx.out.begin_deferred(), args.left());
+    let mark = cx.out.begin_deferred();
+    let count = args.left();
     if let Some(error) = add_items(cx, key, args, creation)? {
         cx.out.error(error.wire());
     }
@@ -110,9 +112,12 @@ fn add_items(
     args: &mut Args<'_>,
     creation: Option<Options>,
 ) -> CmdResult<Option<CmdError>> {
-    let (request, room) = (args.request(), Room::of(cx));
+    let request = args.request();
+    let room = Room::of(cx);
     let first_item = request.len() - args.left();
-    let (mut created, mut added, mut refusal) = (None, 0, None);
+    let mut created = None;
+    let mut added = 0;
+    let mut refusal = None;
     loop {
         if let Some(mut filter) = cx.db.get_mut::<Bloom>(key)? {
             while args.left() > 0 && refusal.is_none() {

@@ -105,7 +105,8 @@ const FIELDS: [Field; 5] = [
 ];
 
 fn info(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    let (key, token) = (args.key()?, args.token());
+    let key = args.key()?;
+    let token = args.token();
     if args.left() > 0 {
         return Err(args.wrong_arity());
     }

@@ -57,7 +57,8 @@ pub const CLUSTER_GETKEYSINSLOT: Command = Command::new(
 
 fn cluster_getkeysinslot(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     enabled(cx)?;
-    let (number, count) = (args.int()?, args.int()?);
+    let number = args.int()?;
+    let count = args.int()?;
     let (Some(slot), Ok(count)) = (slot(number), usize::try_from(count)) else {
         return Err(CmdError::text("ERR Invalid slot or number of keys"));
     };

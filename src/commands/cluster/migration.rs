@@ -337,7 +337,8 @@ fn forward_control_message(cx: &mut Ctx<'_>, message: SourceMessage) -> CmdResul
 /// replica knows that it owns these slots. This is unnecessary if the shard's log records slot
 /// ownership.
 fn propagate_grant(cx: &Ctx<'_>, job: JobId) -> WritePosition {
-    let (args, mut command) = (ImportEvent::Granted { job }.to_args(""), Vec::new());
+    let args = ImportEvent::Granted { job }.to_args("");
+    let mut command = Vec::new();
     encode(&mut command, args.iter().map(String::as_bytes));
     WritePosition::in_log(cx.server.log.append_if_active(&command))
 }

@@ -71,7 +71,8 @@ pub(super) fn propagate_set_slot(
 }
 
 fn append(server: &Server, slot: Slot, action: &SetSlot) -> WritePosition {
-    let (args, mut command) = (action.to_args(slot), Vec::new());
+    let args = action.to_args(slot);
+    let mut command = Vec::new();
     encode(&mut command, args.iter().map(String::as_bytes));
     WritePosition::in_log(server.log.append_if_active(&command))
 }
@@ -120,7 +121,8 @@ pub fn track_slot_import(server: &Server, job: JobId, slots: SlotSet) {
 fn read_states(states: &[u8]) -> impl Iterator<Item = (Slot, SetSlot)> {
     states.split(|&byte| byte == b',').filter_map(|state| {
         let state = std::str::from_utf8(state).ok()?;
-        let (leaves, comes) = (state.split_once('>'), state.split_once('<'));
+        let leaves = state.split_once('>');
+        let comes = state.split_once('<');
         let (slot, node) = leaves.or(comes)?;
         let slot = slot.parse().ok().and_then(Slot::new)?;
         let action = if leaves.is_some() { SetSlot::Migrating } else { SetSlot::Importing };

@@ -19,10 +19,12 @@ fn answer(cx: &mut Ctx<'_>, topic: Topic) -> CmdResult<Reply> {
         return Ok(Reply::Written);
     }
     if follows_deferred_command(cx) {
-        let (command, key_stats) = (Admin::Report(topic), local_key_stats(cx, 0));
+        let command = Admin::Report(topic);
+        let key_stats = local_key_stats(cx, 0);
         return cx.post_control_request(Request::Cluster { command, key_stats });
     }
-    let (report, audience) = (view.report.load(), cx.client.shared.audience());
+    let report = view.report.load();
+    let audience = cx.client.shared.audience();
     let encoded = report.encoded(topic, cx.out.proto(), audience);
     if encoded.len() < COPIED_LEN_MAX {
         cx.out.raw(encoded);

@@ -134,7 +134,8 @@ impl Order {
     fn read(metric: &[u8], options: &[&[u8]]) -> CmdResult<Order> {
         let metric = METRICS.iter().position(|name| metric.eq_ignore_ascii_case(name.as_bytes()));
         let metric = metric.ok_or(BAD_METRIC)?;
-        let (mut limit, mut ascending) = (None, None);
+        let mut limit = None;
+        let mut ascending = None;
         let mut options = options.iter();
         while let Some(arg) = options.next() {
             let is_known = match arg.to_ascii_lowercase().as_slice() {
@@ -152,7 +153,8 @@ impl Order {
                 return Err(TWICE);
             }
         }
-        let (limit, ascending) = (limit.unwrap_or(Slot::COUNT), ascending.unwrap_or(false));
+        let limit = limit.unwrap_or(Slot::COUNT);
+        let ascending = ascending.unwrap_or(false);
         Ok(Order { metric, limit, ascending })
     }
 

@@ -212,7 +212,8 @@ fn cluster_setslot(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
 /// Empties a slot whose deletion is still queued, and returns whether it did. The background thread
 /// skips a slot that this node imports or owns again, so the stale keys would otherwise reappear.
 fn empty_if_lost(cx: &mut Ctx<'_>, plan: Plan, slot: Slot) -> CmdResult<bool> {
-    let (server, observers) = (cx.server, Observers::of(cx.server, cx.settings));
+    let server = cx.server;
+    let observers = Observers::of(cx.server, cx.settings);
     let mut all = cx.db.all_slots(plan)?;
     let is_lost = server.cluster.as_ref().is_some_and(|it| server.garbage.take_lost_slot(it, slot));
     if is_lost {

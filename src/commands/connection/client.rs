@@ -141,7 +141,8 @@ pub const CLIENT_SETINFO: Command = Command::new(
 );
 
 fn client_setinfo(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    let (attribute, value) = (args.bytes()?, args.bytes()?);
+    let attribute = args.bytes()?;
+    let value = args.bytes()?;
     let mut details = cx.client.shared.details.lock();
     let (name, target) = match attribute.to_ascii_uppercase().as_slice() {
         b"LIB-NAME" => ("LIB-NAME", &mut details.lib_name),

@@ -121,7 +121,8 @@ impl<'a> Filter<'a> {
     pub(super) fn read(cx: &Ctx<'_>, args: &mut Args<'a>, purpose: Purpose) -> CmdResult<Self> {
         let mut filter = Filter { tests: Vec::new(), skips_me: purpose == Purpose::Kill };
         while let Some(token) = args.token() {
-            let (option, value) = (token.upper(), args.bytes()?);
+            let option = token.upper();
+            let value = args.bytes()?;
             if option == b"SKIPME" {
                 filter.skips_me = match value.to_ascii_lowercase().as_slice() {
                     b"yes" => true,
@@ -137,7 +138,8 @@ impl<'a> Filter<'a> {
                 b"IDLE" if negated.is_none() => Test::IdleSecs(read_secs("idle", value)?),
                 name => read_test(cx, name, value)?,
             };
-            let (kind, wanted) = (std::mem::discriminant(&test), negated.is_none());
+            let kind = std::mem::discriminant(&test);
+            let wanted = negated.is_none();
             filter
                 .tests
                 .retain(|(it, result)| (std::mem::discriminant(it), *result) != (kind, wanted));
@@ -148,7 +150,8 @@ impl<'a> Filter<'a> {
 
     /// The matching connections. With an ID filter they follow its order, including duplicates.
     pub(super) fn find(&self, cx: &Ctx<'_>) -> Vec<Arc<ClientShared>> {
-        let (me, clients) = (cx.client.shared.id, &cx.server.clients);
+        let me = cx.client.shared.id;
+        let clients = &cx.server.clients;
         let matches = |client: &ClientShared| {
             !(self.skips_me && client.id == me)
                 && self.tests.iter().all(|(test, wanted)| test.holds_for(client, cx.now) == *wanted)
@@ -190,7 +193,8 @@ fn read_test<'a>(cx: &Ctx<'_>, name: &[u8], value: &'a [u8]) -> CmdResult<Test<'
         }
         b"DB" => {
             let error = CmdError::text("ERR DB is not an integer or out of range");
-            let (db, last) = (parse_i64(value).ok_or(error)?, cx.databases() - 1);
+            let db = parse_i64(value).ok_or(error)?;
+            let last = cx.databases() - 1;
             let error = || CmdError::owned(format!("ERR DB number should be between 0 and {last}"));
             Test::Db(u8::try_from(db).ok().filter(|db| usize::from(*db) <= last).ok_or_else(error)?)
         }

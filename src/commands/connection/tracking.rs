@@ -76,7 +76,8 @@ fn redirect(cx: &Ctx<'_>, args: &mut Args<'_>, before: u64) -> CmdResult<u64> {
 
 /// Checks that the options are valid and compatible with the connection's current tracking mode.
 fn check(cx: &Ctx<'_>, options: &TrackingOptions) -> CmdResult<()> {
-    let (now, is) = (cx.client.flags, options.flags);
+    let now = cx.client.flags;
+    let is = options.flags;
     let broadcasts = is.contains(ClientFlags::BROADCAST);
     let opts = ClientFlags::OPT_IN.union(ClientFlags::OPT_OUT);
     let tracks = now.contains(ClientFlags::TRACKING);
@@ -101,7 +102,8 @@ fn check(cx: &Ctx<'_>, options: &TrackingOptions) -> CmdResult<()> {
 fn check_prefixes(cx: &Ctx<'_>, options: &TrackingOptions) -> CmdResult<()> {
     let overlap = |one: &[u8], other: &[u8]| one.starts_with(other) || other.starts_with(one);
     let refused = |prefix: &[u8], with: &str, other: &[u8]| {
-        let (prefix, other) = (String::from_utf8_lossy(prefix), String::from_utf8_lossy(other));
+        let prefix = String::from_utf8_lossy(prefix);
+        let other = String::from_utf8_lossy(other);
         Err(CmdError::owned(format!(
             "ERR Prefix '{prefix}' overlaps with {with} prefix '{other}'. Prefixes for a single \
              client must not overlap."

@@ -86,7 +86,8 @@ pub fn refuse(cx: &mut Ctx<'_>, error: &CmdError) {
 
 fn redirected_to(view: &ClusterView, error: &[u8]) -> Option<NodeId> {
     let mut fields = std::str::from_utf8(error).ok()?.split(' ');
-    let (code, slot) = (fields.next()?, Slot::new(fields.next()?.parse().ok()?)?);
+    let code = fields.next()?;
+    let slot = Slot::new(fields.next()?.parse().ok()?)?;
     let node = if code == "ASK" { view.migrating_to(slot) } else { view.owner(slot) };
     node.map(|node| view.node(node).id)
 }

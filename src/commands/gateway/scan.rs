@@ -60,7 +60,9 @@ fn write_page(
     cursor: Cursor,
     options: &Options<'_>,
 ) -> CmdResult<()> {
-    let (server, first, mut page) = (cx.server, cursor.slot, Page::new(cx.out));
+    let server = cx.server;
+    let first = cursor.slot;
+    let mut page = Page::new(cx.out);
     let (view, published) =
         cx.view.zip(server.cluster.as_ref()).ok_or(CmdError::ClusterDisabled)?;
     routing::check_slot(cx, Flags::READONLY, first)?;
@@ -78,13 +80,15 @@ fn write_page(
         }
     };
     let expired = |place, key: &[u8]| observers::removed(server, place, key, Event::EXPIRED);
-    let (mut slots, shift) = (cx.db.all_slots(args.plan())?, POSITION_BITS - HASH_BITS);
+    let mut slots = cx.db.all_slots(args.plan())?;
+    let shift = POSITION_BITS - HASH_BITS;
     let mut next = Some((first, hash << shift));
     while let Some(from) = next.filter(|&(slot, at)| (slot, at >> shift) == (first, hash)) {
         next = slots.scan_slots(from, last, options.count, &mut show, expired);
     }
     // The slots were locked after the view was loaded, so keys may have left in between.
-    let (latest, visited) = (published.load(), next.map_or(last, |(slot, _)| slot));
+    let latest = published.load();
+    let visited = next.map_or(last, |(slot, _)| slot);
     if latest.version != view.version && latest.end_of_own_range(first) < Some(visited) {
         return Err(fence::MIGRATING);
     }

@@ -23,7 +23,9 @@ pub(in crate::commands) fn reply(cx: &Ctx<'_>, topic: Topic) -> Value {
     let map = |pairs: Vec<(&str, Value)>| {
         Value::Map(pairs.into_iter().map(|(name, value)| (text(name), value)).collect())
     };
-    let (first, last, number) = (Value::Int(0), Value::Int(LAST_SLOT), Value::Int(port.into()));
+    let first = Value::Int(0);
+    let last = Value::Int(LAST_SLOT);
+    let number = Value::Int(port.into());
     match topic {
         Topic::MyId | Topic::MyShardId => text(ID),
         Topic::Info => lines(INFO.to_owned()),
@@ -44,7 +46,8 @@ pub(in crate::commands) fn reply(cx: &Ctx<'_>, topic: Topic) -> Value {
                 ("replication-offset", Value::Int(0)),
                 ("health", text("online")),
             ]);
-            let (slots, nodes) = (Value::Array(vec![first, last]), Value::Array(vec![node]));
+            let slots = Value::Array(vec![first, last]);
+            let nodes = Value::Array(vec![node]);
             Value::Array(vec![map(vec![("slots", slots), ("nodes", nodes)])])
         }
     }

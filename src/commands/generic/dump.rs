@@ -183,7 +183,9 @@ pub const RESTORE_ASKING: Command = Command::new(
 );
 
 fn restore(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    let (key, ttl, payload) = (args.key()?, args.bytes()?, args.bytes()?);
+    let key = args.key()?;
+    let ttl = args.bytes()?;
+    let payload = args.bytes()?;
     let options = Options::read(args)?;
     if options.fencing.is_some() {
         return Err(CmdError::Syntax);
@@ -197,7 +199,9 @@ fn restore(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
 /// RESTORE-ASKING. If a migration's source got no reply, it keeps the key and sends it again. An
 /// existing key with an identical value therefore does not cause BUSYKEY.
 fn restore_again(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    let (key, ttl, payload) = (args.key()?, args.bytes()?, args.bytes()?);
+    let key = args.key()?;
+    let ttl = args.bytes()?;
+    let payload = args.bytes()?;
     let options = Options::read(args)?;
     if let Some(step) = options.fencing
         && let Some(reply) = step.run(cx, &key)?

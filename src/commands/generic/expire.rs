@@ -202,7 +202,8 @@ fn pexpireat(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
 }
 
 fn set_expiry(cx: &mut Ctx<'_>, args: &mut Args<'_>, when: When) -> CmdResult<Reply> {
-    let (key, amount) = (args.key()?, args.bytes()?);
+    let key = args.key()?;
+    let amount = args.bytes()?;
     let conditions = Conditions::read(args)?;
     let at = when.any(amount, cx.now, args.command().spec.name)?;
     let allowed = cx.db.write(&key).is_some_and(|entry| conditions.allow(entry.expiry(), at));

@@ -115,7 +115,8 @@ pub const COPY: Command = Command::new(
 
 fn copy(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let (from, mut to) = (args.key()?, args.key()?);
-    let (mut db, mut replace) = (cx.db.db(), false);
+    let mut db = cx.db.db();
+    let mut replace = false;
     while let Some(token) = args.token() {
         match token.upper() {
             b"REPLACE" => replace = true,

@@ -41,7 +41,8 @@ fn keys(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         return Ok(Reply::Written);
     }
     let mark = cx.out.begin_deferred();
-    let (pattern, mut found) = (glob::Pattern::new(pattern), 0);
+    let pattern = glob::Pattern::new(pattern);
+    let mut found = 0;
     let out = &mut *cx.out;
     let show = |entry: EntryRef<'_>| {
         if pattern.matches(entry.key()) {

@@ -149,7 +149,8 @@ fn sort_ro(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
 /// The key to sort, and the last destination that is given.
 fn find_keys(request: RawRequest<'_>, found: &mut Found) -> CmdResult<()> {
     found.push((1, KeyFlags::RO.union(KeyFlags::ACCESS)));
-    let (mut at, mut destination) = (2, None);
+    let mut at = 2;
+    let mut destination = None;
     while at + 1 < request.len() {
         let arg = request.arg(at).to_ascii_uppercase();
         if arg == b"STORE" {
@@ -200,7 +201,8 @@ impl<'a> Query<'a> {
                 b"DESC" => query.descending = true,
                 b"ALPHA" => query.alpha = true,
                 b"LIMIT" if args.left() >= 2 => {
-                    (query.offset, query.count) = (args.int()?, args.int()?);
+                    query.offset = args.int()?;
+                    query.count = args.int()?;
                 }
                 b"STORE" if may_store => query.store = Some(args.bytes()?),
                 b"BY" => {
@@ -261,7 +263,9 @@ fn run(cx: &mut Ctx<'_>, key: &Key<'_>, mut query: Query<'_>) -> CmdResult<Reply
         Some(entry) => {
             if entry.get::<Set>().is_some() && !query.sorted && query.store.is_some() {
                 // The stored result must not depend on the hash table's order.
-                (query.sorted, query.alpha, query.by) = (true, true, None);
+                query.sorted = true;
+                query.alpha = true;
+                query.by = None;
             }
             collect(entry, &query)?
         }

@@ -47,7 +47,8 @@ pub const GEOADD: Command = Command::new(
 
 fn geoadd(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let key = args.key()?;
-    let (mut condition, mut count_changes) = (Condition::default(), false);
+    let mut condition = Condition::default();
+    let mut count_changes = false;
     let mut ahead = *args;
     while let Some(token) = ahead.token() {
         match token.upper() {

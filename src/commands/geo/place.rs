@@ -26,7 +26,9 @@ pub const GEODIST: Command = Command::new(
 );
 
 fn geodist(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    let (key, one, other) = (args.key()?, args.bytes()?, args.bytes()?);
+    let key = args.key()?;
+    let one = args.bytes()?;
+    let other = args.bytes()?;
     let metres = match args.left() {
         0 => 1.0,
         1 => metres_per(args.bytes()?)?,

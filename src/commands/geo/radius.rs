@@ -141,7 +141,8 @@ fn georadius_ro(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
 fn around_point(cx: &mut Ctx<'_>, args: &mut Args<'_>, form: Form) -> CmdResult<Reply> {
     let key = args.key()?;
     cx.db.get::<Zset>(&key)?; // WRONGTYPE takes precedence over argument errors.
-    let (centre, circle) = (read_point(args)?, read_circle(args)?);
+    let centre = read_point(args)?;
+    let circle = read_circle(args)?;
     finish(cx, args, &key, Request::around(Some(centre), Some(circle)), form)
 }
 
@@ -216,7 +217,8 @@ fn georadiusbymember_ro(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Repl
 }
 
 fn around_member(cx: &mut Ctx<'_>, args: &mut Args<'_>, form: Form) -> CmdResult<Reply> {
-    let (key, member) = (args.key()?, args.bytes()?);
+    let key = args.key()?;
+    let member = args.bytes()?;
     cx.db.get::<Zset>(&key)?; // Counts as the command's only access to the key.
     let centre = member_place(cx, &key, member)?;
     let circle = if centre.is_some() {
@@ -263,7 +265,8 @@ fn find_keys(
         // The handler rejects an option that lacks its key.
         let _ = keys::find_by_spec(spec, request, found);
     }
-    let (mut at, mut destination) = (options, None);
+    let mut at = options;
+    let mut destination = None;
     while at + 1 < request.len() {
         let arg = request.arg(at);
         let stores = arg.eq_ignore_ascii_case(b"STORE") || arg.eq_ignore_ascii_case(b"STOREDIST");

@@ -151,10 +151,12 @@ impl<'a> Request<'a> {
                     self.count = count.ok_or(NOT_A_COUNT)?;
                 }
                 b"STORE" if form == Form::Radius && args.left() >= 1 => {
-                    (self.destination, self.store_distances) = (Some(args.bytes()?), false);
+                    self.destination = Some(args.bytes()?);
+                    self.store_distances = false;
                 }
                 b"STOREDIST" if form == Form::Radius && args.left() >= 1 => {
-                    (self.destination, self.store_distances) = (Some(args.bytes()?), true);
+                    self.destination = Some(args.bytes()?);
+                    self.store_distances = true;
                 }
                 b"STOREDIST" if form == Form::SearchStore => self.store_distances = true,
                 arg if form.is_search() => self.read_area(cx, args, key, arg)?,
@@ -172,7 +174,8 @@ impl<'a> Request<'a> {
         key: &Key<'_>,
         arg: &[u8],
     ) -> CmdResult<()> {
-        let (left, shape) = (args.left(), self.shape.as_ref().map(|(shape, _)| shape));
+        let left = args.left();
+        let shape = self.shape.as_ref().map(|(shape, _)| shape);
         let is_free = |how| self.centred.is_none_or(|other| other == how);
         match arg {
             b"FROMMEMBER" if left >= 1 && is_free(Centred::Member) => {
@@ -191,7 +194,8 @@ impl<'a> Request<'a> {
             }
             b"BYPOLYGON" if left >= 1 && is_free(Centred::Shape) && self.may_be_polygon() => {
                 let area = read_polygon(args)?;
-                (self.centre, self.centred) = (Some(area.middle()), Some(Centred::Shape));
+                self.centre = Some(area.middle());
+                self.centred = Some(Centred::Shape);
                 self.shape = Some((Shape::Polygon(area), 1.0));
             }
             _ => return Err(CmdError::Syntax),

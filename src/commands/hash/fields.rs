@@ -74,7 +74,8 @@ pub fn read_fields_then<'a>(
 /// # Errors
 /// If it is not a number, is negative or is too large.
 pub fn read_time(args: &mut Args<'_>, when: When, cx: &Ctx<'_>) -> CmdResult<Millis> {
-    let (command, text) = (args.command().spec.name, args.bytes()?);
+    let command = args.command().spec.name;
+    let text = args.bytes()?;
     if parse_i64(text).ok_or(CmdError::NotInteger)? < 0 {
         return Err(NEGATIVE);
     }

@@ -30,7 +30,9 @@ pub const HINCRBY: Command = Command::new(
 );
 
 fn hincrby(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    let (key, field, increment) = (args.key()?, args.bytes()?, args.int()?);
+    let key = args.key()?;
+    let field = args.bytes()?;
+    let increment = args.int()?;
     let limits = cx.limits();
     cx.db.expire_fields(&key, &[field]);
     let hash = cx.db.view::<Hash>(&key)?;
@@ -64,7 +66,9 @@ pub const HINCRBYFLOAT: Command = Command::new(
 );
 
 fn hincrbyfloat(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    let (key, field, increment) = (args.key()?, args.bytes()?, args.bytes()?);
+    let key = args.key()?;
+    let field = args.bytes()?;
+    let increment = args.bytes()?;
     let increment = LongDouble::parse(increment).ok_or(CmdError::NotFloat)?;
     if increment.is_infinite() {
         return Err(INFINITE);

@@ -22,7 +22,8 @@ pub const HGET: Command = Command::new(
 );
 
 fn hget(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    let (key, field) = (args.key()?, args.bytes()?);
+    let key = args.key()?;
+    let field = args.bytes()?;
     match cx.db.get::<Hash>(&key)?.and_then(|hash| hash.get(field)) {
         Some(value) => bulk_value(cx.out, value),
         None => return Ok(Reply::Nil),
@@ -183,7 +184,8 @@ pub const HEXISTS: Command = Command::new(
 );
 
 fn hexists(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    let (key, field) = (args.key()?, args.bytes()?);
+    let key = args.key()?;
+    let field = args.bytes()?;
     let hash = cx.db.get::<Hash>(&key)?;
     Ok(Reply::Flag(hash.is_some_and(|hash| hash.contains(field))))
 }
@@ -206,7 +208,8 @@ pub const HSTRLEN: Command = Command::new(
 );
 
 fn hstrlen(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    let (key, field) = (args.key()?, args.bytes()?);
+    let key = args.key()?;
+    let field = args.bytes()?;
     let hash = cx.db.get::<Hash>(&key)?;
     Ok(Reply::Int(hash.map_or(0, |hash| hash.value_len(field)) as i64))
 }

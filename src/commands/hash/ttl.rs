@@ -105,7 +105,8 @@ fn describe(
 ) -> CmdResult<Reply> {
     let key = args.key()?;
     let hash = cx.db.get::<Hash>(&key)?;
-    let (fields, now) = (read_fields(args, BAD_NUMBER)?, cx.now);
+    let fields = read_fields(args, BAD_NUMBER)?;
+    let now = cx.now;
     cx.out.array(fields.len());
     for field in fields {
         cx.out.int(match hash.and_then(|hash| hash.expiry(field)) {

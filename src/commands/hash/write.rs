@@ -72,7 +72,8 @@ fn set_pairs(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<i64> {
     }
     let limits = cx.limits();
     let mut hash = cx.db.get_or_create::<Hash>(&key)?;
-    let (mut added, count) = (0, args.left() / 2);
+    let mut added = 0;
+    let count = args.left() / 2;
     while args.left() > 0 {
         let (field, value) = (args.bytes()?, args.bytes()?);
         added += i64::from(hash.insert(field, value, &limits));
@@ -100,7 +101,9 @@ pub const HSETNX: Command = Command::new(
 );
 
 fn hsetnx(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    let (key, field, value) = (args.key()?, args.bytes()?, args.bytes()?);
+    let key = args.key()?;
+    let field = args.bytes()?;
+    let value = args.bytes()?;
     let limits = cx.limits();
     cx.db.expire_fields(&key, &[field]);
     let added = cx.db.get_or_create::<Hash>(&key)?.insert_new(field, value, &limits);

@@ -34,7 +34,8 @@ pub const PFMERGE: Command = Command::new(
 fn pfmerge(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let mut registers = Box::new([0; REGISTERS]);
     let mut buffer = TextBuffer::new();
-    let (mut dense, mut merged) = (false, None);
+    let mut dense = false;
+    let mut merged = None;
     let mut target = None;
     while args.left() > 0 {
         let key = args.key()?;

@@ -44,7 +44,8 @@ pub const ARRINSERT: Command = Command::new(
 );
 
 fn insert(cx: &mut Ctx<'_>, args: &mut Args<'_>, has_index: bool) -> CmdResult<Reply> {
-    let (key, path) = (args.key()?, Path::parse(args.bytes()?)?);
+    let key = args.key()?;
+    let path = Path::parse(args.bytes()?)?;
     let index = has_index.then(|| args.int()).transpose()?;
     let values = (0..args.left()).map(|_| Ok(Json::parse(args.bytes()?)?));
     let values = values.collect::<CmdResult<Vec<_>>>()?;
@@ -83,7 +84,8 @@ pub const ARRPOP: Command = Command::new(
 );
 
 fn arrpop(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    let (key, path) = (args.key()?, optional_path(args)?);
+    let key = args.key()?;
+    let path = optional_path(args)?;
     // As in Redis, the index matters only if an array matches.
     let index = if args.left() > 0 { args.int() } else { Ok(-1) };
     let position = |index, len: usize| resolve(index, len).clamp(0, len.max(1) as i64 - 1) as usize;
@@ -126,7 +128,8 @@ pub const ARRTRIM: Command = Command::new(
 );
 
 fn arrtrim(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    let (key, path) = (args.key()?, Path::parse(args.bytes()?)?);
+    let key = args.key()?;
+    let path = Path::parse(args.bytes()?)?;
     let (start, stop) = (args.int()?, args.int()?);
     let prepare = |found: &Match<'_>, edit: &mut Edit<'_>| {
         edit.source.require(start >= 0 && stop >= 0)?;

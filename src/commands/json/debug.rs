@@ -34,7 +34,8 @@ pub const DEBUG_MEMORY: Command = Command::new(
 );
 
 fn memory(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    let (key, path) = (args.key()?, optional_path(args)?);
+    let key = args.key()?;
+    let path = optional_path(args)?;
     let inspection =
         Inspection { no_key: [Ok(Reply::EmptyArray), Ok(Reply::Int(0))], ..Inspection::BASE };
     inspection.run(cx, (&key, &path), |out, value| out.int(value.text_len() as i64))

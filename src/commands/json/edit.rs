@@ -77,7 +77,8 @@ pub(super) fn edit_document<R>(
     key: &Key<'_>,
     work: impl FnOnce(&mut Node, &mut Edit<'_>) -> CmdResult<R>,
 ) -> CmdResult<Option<R>> {
-    let (mut edit, compressor) = (Edit::new(cx), cx.server.keyspace.compressor());
+    let mut edit = Edit::new(cx);
+    let compressor = cx.server.keyspace.compressor();
     let Some(mut document) = cx.db.get_mut::<Document>(key).map_err(|_| NOT_JSON)? else {
         return Ok(None);
     };
@@ -96,7 +97,9 @@ pub(super) fn edit_matches<P, R>(
     mut apply: impl FnMut(&P, &mut Node) -> R,
 ) -> CmdResult<Vec<Option<R>>> {
     let results = edit_document(cx, key, |root, edit| {
-        let (mut plans, mut locations, mut results) = (Vec::new(), Vec::new(), Vec::new());
+        let mut plans = Vec::new();
+        let mut locations = Vec::new();
+        let mut results = Vec::new();
         for found in edit.select(path, root)? {
             if let Some(plan) = prepare(&found, edit)? {
                 plans.push((plan, results.len()));

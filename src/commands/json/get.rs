@@ -145,7 +145,8 @@ impl TextReply<'_> {
     fn many_paths(&mut self, root: JsonRef<'_>, paths: &[(&[u8], Path)]) -> CmdResult<()> {
         let are_legacy = paths.iter().all(|it| it.1.is_legacy());
         let distinct: IndexMap<_, _> = paths.iter().map(|(name, path)| (*name, path)).collect();
-        let (mut text, mut budget) = (Vec::new(), Budget::of(root));
+        let mut text = Vec::new();
+        let mut budget = Budget::of(root);
         for (name, path) in distinct {
             text.push(if text.is_empty() { b'{' } else { b',' });
             write_string(name, &mut text);

@@ -81,7 +81,8 @@ pub const TYPE: Command = Command::new(
 );
 
 fn kind(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    let (key, path) = (args.key()?, optional_path(args)?);
+    let key = args.key()?;
+    let path = optional_path(args)?;
     if cx.out.proto() == Proto::Resp3 {
         cx.out.array(1);
     }
@@ -106,7 +107,8 @@ pub const STRLEN: Command = Command::new(
 );
 
 fn strlen(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    let (key, path) = (args.key()?, optional_path(args)?);
+    let key = args.key()?;
+    let path = optional_path(args)?;
     let inspection =
         Inspection { kind: Some(JsonType::String), wrong_type: WRONG_VALUE, ..Inspection::BASE };
     inspection.run(cx, (&key, &path), |out, value| {
@@ -134,7 +136,8 @@ const OF_OBJECTS: Inspection = Inspection {
 };
 
 fn objlen(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    let (key, path) = (args.key()?, optional_path(args)?);
+    let key = args.key()?;
+    let path = optional_path(args)?;
     Inspection { wrong_type: WRONG_VALUE, ..OF_OBJECTS }.run(cx, (&key, &path), write_child_count)
 }
 
@@ -151,7 +154,8 @@ pub const OBJKEYS: Command = Command::new(
 );
 
 fn objkeys(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    let (key, path) = (args.key()?, optional_path(args)?);
+    let key = args.key()?;
+    let path = optional_path(args)?;
     OF_OBJECTS.run(cx, (&key, &path), |out, value| {
         out.array(value.child_count());
         value.members().for_each(|(name, _)| out.bulk(&name));
@@ -171,7 +175,8 @@ pub const ARRLEN: Command = Command::new(
 );
 
 fn arrlen(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    let (key, path) = (args.key()?, optional_path(args)?);
+    let key = args.key()?;
+    let path = optional_path(args)?;
     let inspection = Inspection { kind: Some(JsonType::Array), ..Inspection::BASE };
     inspection.run(cx, (&key, &path), write_child_count)
 }
@@ -194,7 +199,8 @@ pub const ARRINDEX: Command = Command::new(
 );
 
 fn arrindex(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    let (key, path) = (args.key()?, Path::parse(args.bytes()?)?);
+    let key = args.key()?;
+    let path = Path::parse(args.bytes()?)?;
     let wanted = Json::parse(args.bytes()?)?;
     let start = if args.left() > 0 { args.int()? } else { 0 };
     let stop = if args.left() > 0 { args.int()? } else { 0 };
@@ -228,7 +234,8 @@ pub const RESP: Command = Command::new(
 );
 
 fn resp(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    let (key, path) = (args.key()?, optional_path(args)?);
+    let key = args.key()?;
+    let path = optional_path(args)?;
     let inspection = Inspection { no_key: [Ok(Reply::Nil), Ok(Reply::Nil)], ..Inspection::BASE };
     inspection.run(cx, (&key, &path), write_nested)
 }

@@ -34,7 +34,8 @@ pub const FORGET: Command = Command::new(
 );
 
 fn del(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    let (key, path) = (args.key()?, optional_path(args)?);
+    let key = args.key()?;
+    let path = optional_path(args)?;
     let (count, removes_key) = match cx.db.kind(&key) {
         None => (0, false),
         Some(Kind::Json) if path.is_root() => (1, true),
@@ -73,7 +74,8 @@ pub const CLEAR: Command = Command::new(
 );
 
 fn clear(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    let (key, path) = (args.key()?, optional_path(args)?);
+    let key = args.key()?;
+    let path = optional_path(args)?;
     if args.left() > 0 {
         return Err(args.wrong_arity());
     }

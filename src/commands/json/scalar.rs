@@ -49,7 +49,8 @@ pub const NUMPOWBY: Command = Command::new(
 );
 
 fn calculate(cx: &mut Ctx<'_>, args: &mut Args<'_>, operator: Operator) -> CmdResult<Reply> {
-    let (key, path) = (args.key()?, Path::parse(args.bytes()?)?);
+    let key = args.key()?;
+    let path = Path::parse(args.bytes()?)?;
     let operand = Json::parse(args.bytes()?)?.value().number().ok_or(NOT_A_NUMBER)?;
     // A repeated match continues from its previous result.
     let mut latest = BTreeMap::new();
@@ -120,7 +121,8 @@ pub const TOGGLE: Command = Command::new(
 );
 
 fn toggle(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    let (key, path) = (args.key()?, Path::parse(args.bytes()?)?);
+    let key = args.key()?;
+    let path = Path::parse(args.bytes()?)?;
     // `false` is one byte longer than `true`.
     let prepare = |found: &Match<'_>, edit: &mut Edit<'_>| {
         found.value.boolean().map(|is_true| edit.grow(is_true.into())).transpose()

@@ -38,9 +38,11 @@ pub const SET: Command = Command::new(
 );
 
 fn set(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    let (key, path) = (args.key()?, Path::parse(args.bytes()?)?);
+    let key = args.key()?;
+    let path = Path::parse(args.bytes()?)?;
     let mut value = Json::parse(args.bytes()?)?;
-    let (mut mode, mut width) = (Once::default(), Once::default());
+    let mut mode = Once::default();
+    let mut width = Once::default();
     while let Some(token) = args.token() {
         match token.upper() {
             b"NX" => mode.set(Mode::SetIfMissing)?,
@@ -80,7 +82,8 @@ pub const MERGE: Command = Command::new(
 );
 
 fn merge(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    let (key, path) = (args.key()?, Path::parse(args.bytes()?)?);
+    let key = args.key()?;
+    let path = Path::parse(args.bytes()?)?;
     let patch = Json::parse(args.bytes()?)?;
     args.finish()?;
     let is_stored = store(cx, &key, (&path, &patch), Mode::Merge)?;
@@ -164,7 +167,8 @@ fn mset(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     }
     let mut writes = Vec::new();
     while args.left() > 0 {
-        let (key, path) = (args.key()?, Path::parse(args.bytes()?)?);
+        let key = args.key()?;
+        let path = Path::parse(args.bytes()?)?;
         let value = Json::parse(args.bytes()?)?;
         check_expiry(cx, &key, &path)?;
         let is_new = match cx.db.kind(&key) {

@@ -74,8 +74,8 @@ fn depth_size_and_reply_are_limited() {
         Settings { proto_max_bulk_len: 1 << 20, save: Vec::new(), ..Settings::default() };
     let mut local = Local::with_settings(settings);
     let nested = |depth: usize| ["[".repeat(depth), "]".repeat(depth)].concat();
-    let (long, mut run) =
-        (format!("\"{}\"", "x".repeat(400_000)), |args: &[&str]| show(&local.run(args)));
+    let long = format!("\"{}\"", "x".repeat(400_000));
+    let mut run = |args: &[&str]| show(&local.run(args));
     run(&["JSON.SET", "k", "$", "[[],[],[]]"]);
     assert!(run(&["JSON.ARRAPPEND", "k", "[0]", &nested(126)]).ends_with("more than 127 levels"));
     assert_eq!(run(&["JSON.ARRAPPEND", "k", "[0]", &nested(125)]), ":1");

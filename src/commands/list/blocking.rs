@@ -58,7 +58,8 @@ fn brpop(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
 
 fn pop(cx: &mut Ctx<'_>, args: &mut Args<'_>, end: End) -> CmdResult<Reply> {
     let keys = (1..args.left()).map(|_| args.key()).collect::<CmdResult<SmallVec<[Key<'_>; 4]>>>();
-    let (keys, deadline) = (keys?, args.deadline(cx.now)?);
+    let keys = keys?;
+    let deadline = args.deadline(cx.now)?;
     for key in &keys {
         // The reply is rewound to this mark if the key has no element.
         let mark = cx.out.mark();

@@ -92,7 +92,9 @@ pub const LTRIM: Command = Command::new(
 );
 
 fn ltrim(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    let (key, start, stop) = (args.key()?, args.int()?, args.int()?);
+    let key = args.key()?;
+    let start = args.int()?;
+    let stop = args.int()?;
     let limits = cx.limits();
     let Some(mut list) = cx.db.get_mut::<List>(&key)? else {
         return Ok(Reply::Ok);

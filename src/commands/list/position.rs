@@ -39,7 +39,8 @@ pub const LPOS: Command = Command::new(
 );
 
 fn lpos(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    let (key, element) = (args.key()?, args.bytes()?);
+    let key = args.key()?;
+    let element = args.bytes()?;
     let search = Search::read(args, element)?;
     let Some(list) = cx.db.get::<List>(&key)? else {
         return Ok(if search.count.is_some() { Reply::EmptyArray } else { Reply::Nil });
@@ -50,7 +51,8 @@ fn lpos(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         return Ok(first.map_or(Reply::Nil, |index| Reply::Int(index as i64)));
     }
     let wanted = search.count.filter(|&count| count > 0).unwrap_or(usize::MAX);
-    let (mark, mut found) = (cx.out.begin_deferred(), 0);
+    let mark = cx.out.begin_deferred();
+    let mut found = 0;
     search.run(list, wanted, |index| {
         cx.out.int(index as i64);
         found += 1;

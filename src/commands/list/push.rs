@@ -137,7 +137,8 @@ fn linsert(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         b"AFTER" => 1,
         _ => return Err(CmdError::Syntax),
     };
-    let (pivot, element) = (Needle::new(args.bytes()?), args.bytes()?);
+    let pivot = Needle::new(args.bytes()?);
+    let element = args.bytes()?;
     let limits = cx.limits();
     let Some(mut list) = cx.db.get_mut::<List>(&key)? else {
         return Ok(Reply::Int(0));

@@ -76,7 +76,9 @@ pub const LRANGE: Command = Command::new(
 );
 
 fn lrange(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    let (key, start, stop) = (args.key()?, args.int()?, args.int()?);
+    let key = args.key()?;
+    let start = args.int()?;
+    let stop = args.int()?;
     let Some(list) = cx.db.get::<List>(&key)? else {
         return Ok(Reply::EmptyArray);
     };

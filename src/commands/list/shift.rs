@@ -76,13 +76,15 @@ pub(super) struct Shift<'a> {
 impl<'a> Shift<'a> {
     /// Reads LMOVE's arguments.
     pub fn between_ends(args: &mut Args<'a>) -> CmdResult<Shift<'a>> {
-        let (source, destination) = (args.key()?, args.key()?);
+        let source = args.key()?;
+        let destination = args.key()?;
         Ok(Shift { source, destination, from: read_end(args)?, to: read_end(args)? })
     }
 
     /// Reads RPOPLPUSH's arguments.
     pub fn from_back_to_front(args: &mut Args<'a>) -> CmdResult<Shift<'a>> {
-        let (source, destination) = (args.key()?, args.key()?);
+        let source = args.key()?;
+        let destination = args.key()?;
         Ok(Shift { source, destination, from: End::Back, to: End::Front })
     }
 

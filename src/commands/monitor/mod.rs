@@ -68,7 +68,8 @@ impl Ctx<'_> {
 
     /// `time [db address] "command" "argument"…`
     fn line(&self, request: RawRequest<'_>, secrets: &[usize]) -> Vec<u8> {
-        let (seconds, micros) = (self.unix_micros / 1_000_000, self.unix_micros % 1_000_000);
+        let seconds = self.unix_micros / 1_000_000;
+        let micros = self.unix_micros % 1_000_000;
         let head = format!("{seconds}.{micros:06} [{} {}]", self.client.db, self.source());
         let mut line = head.into_bytes();
         for (index, arg) in request.args().enumerate() {

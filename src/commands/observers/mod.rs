@@ -424,7 +424,8 @@ pub(super) fn notify(
             post(client, message);
         }
     };
-    let (name, key) = (Bytes::from_static(event.name.as_bytes()), Bytes::copy_from_slice(key));
+    let name = Bytes::from_static(event.name.as_bytes());
+    let key = Bytes::copy_from_slice(key);
     if classes.contains(EventClass::KEYSPACE) {
         server.pubsub.publish(&channel("keyspace", &key), &name, deliver);
     }

@@ -55,13 +55,15 @@ pub const SPUBLISH: Command = Command::new(
 );
 
 fn publish(cx: &mut Ctx<'_>, args: &mut Args<'_>, shard: bool) -> CmdResult<Reply> {
-    let (channel, message) = (args.bytes()?, args.bytes()?);
+    let channel = args.bytes()?;
+    let message = args.bytes()?;
     // Replica-local writes only go to the AOF, which does not need messages. In a cluster, the bus
     // delivers messages instead of replication.
     let is_propagated = cx.view.is_none() && !cx.server.log.is_local();
     if cx.effects.deferred_messages.is_some() {
         let is_logged = is_propagated && cx.observers.contains(Observers::LOGGED);
-        let (name, payload) = (Bytes::copy_from_slice(channel), Bytes::copy_from_slice(message));
+        let name = Bytes::copy_from_slice(channel);
+        let payload = Bytes::copy_from_slice(message);
         if cx.defer_publish((&name, &payload), shard, is_logged.then(|| args.request())) {
             return Ok(Reply::Int(cx.server.pubsub.receivers(shard, channel) as i64));
         }
@@ -79,9 +81,12 @@ pub(in crate::commands) fn deliver(
     message: impl AsRef<[u8]>,
     shard: bool,
 ) -> usize {
-    let (channel, message) = (channel.as_ref(), message.as_ref());
+    let channel = channel.as_ref();
+    let message = message.as_ref();
     // A client that publishes to its own subscription gets the message right after the reply.
-    let (me, is_top_level, own) = (cx.client.shared.id, cx.may_block, &mut cx.effects.pushes);
+    let me = cx.client.shared.id;
+    let is_top_level = cx.may_block;
+    let own = &mut cx.effects.pushes;
     let deliver = |client: &Arc<ClientShared>, message: Arc<Value>| {
         if is_top_level && client.id == me {
             // To keep the order, first take the earlier messages from the client's mailbox.
@@ -96,7 +101,8 @@ pub(in crate::commands) fn deliver(
         cx.server.pubsub.publish(channel, message, deliver)
     };
     if cx.view.is_some() {
-        let (channel, message) = (Bytes::copy_from_slice(channel), Bytes::copy_from_slice(message));
+        let channel = Bytes::copy_from_slice(channel);
+        let message = Bytes::copy_from_slice(message);
         cx.server.control.outbox.post(me, Published { channel, message, shard });
     }
     count

@@ -91,7 +91,8 @@ fn failover(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     check(&role, &options)?;
     drop(role);
     let timeout = options.timeout.map(|millis| Millis(millis as u64));
-    let (target, force) = (options.target, options.force);
+    let target = options.target;
+    let force = options.force;
     let start = FailoverRequest::Start { target, timeout, force };
     cx.post_control_request(Request::Replication(ReplicationRequest::Failover(start)))
 }

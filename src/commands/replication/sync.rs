@@ -27,7 +27,8 @@ pub const PSYNC: Command = Command::new(
 );
 
 fn psync(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    let (id, next) = (args.bytes()?, args.bytes()?);
+    let id = args.bytes()?;
+    let next = args.bytes()?;
     let takes_over = args.left() > 0 && args.take_word("FAILOVER");
     let id = ReplId::from_text(&id.to_ascii_lowercase()).ok();
     if takes_over {

@@ -44,7 +44,8 @@ pub fn parse_sha(text: &[u8]) -> Option<Sha> {
     let mut wrong = 0;
     for (byte, digits) in sha.iter_mut().zip(text.chunks_exact(2)) {
         let [high, low] = [digits[0], digits[1]].map(|digit| DIGITS[usize::from(digit)]);
-        (*byte, wrong) = (high << 4 | low & 15, wrong | high | low);
+        *byte = high << 4 | low & 15;
+        wrong = wrong | high | low;
     }
     (wrong & NO_DIGIT == 0).then_some(sha)
 }
@@ -74,7 +75,8 @@ impl<'a> ScriptCache<'a> {
         lane: usize,
         settings: &Settings,
     ) -> CmdResult<Sha> {
-        let (scripts, sha) = (&self.server.scripts, digest(text));
+        let scripts = &self.server.scripts;
+        let sha = digest(text);
         if !is_loaded && scripts.find(&sha, self.now).is_some() {
             return Ok(sha);
         }

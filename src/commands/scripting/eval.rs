@@ -101,7 +101,8 @@ fn run_text(cx: &mut Ctx<'_>, args: &mut Args<'_>, only_reads: bool) -> CmdResul
     let text = args.bytes()?;
     let script_args = ScriptArgs::read(args, CmdError::NotInteger)?;
     let sha = digest(text);
-    let (server, lane) = (cx.server, cx.lane);
+    let server = cx.server;
+    let lane = cx.lane;
     let mut lease = server.scripts.lend(lane, cx.settings.script_memory_max);
     let known = match server.scripts.find(&sha, cx.now) {
         Some(known) => Ok(known),
@@ -117,7 +118,8 @@ fn run_text(cx: &mut Ctx<'_>, args: &mut Args<'_>, only_reads: bool) -> CmdResul
 fn run_known(cx: &mut Ctx<'_>, args: &mut Args<'_>, only_reads: bool) -> CmdResult<Reply> {
     let Ok(text) = <&[u8; SHA_DIGITS]>::try_from(args.bytes()?) else { return Err(UNKNOWN) };
     let script_args = ScriptArgs::read(args, CmdError::NotInteger)?;
-    let (server, lane) = (cx.server, cx.lane);
+    let server = cx.server;
+    let lane = cx.lane;
     let mut lease = server.scripts.lend(lane, cx.settings.script_memory_max);
     let latest = lease.latest.as_ref();
     if !latest.is_some_and(|(name, known)| same_bytes(name, text) && known.may_run_again(cx.now)) {

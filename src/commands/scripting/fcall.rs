@@ -50,7 +50,8 @@ fn call(cx: &mut Ctx<'_>, args: &mut Args<'_>, only_reads: bool) -> CmdResult<Re
     let functions = &cx.server.functions;
     let mut libraries = functions.lock(cx.settings.script_memory_max);
     let function = libraries.find(name).ok_or(CmdError::text("ERR Function not found"))?;
-    let (flags, profile) = (function.flags, &functions.profile);
+    let flags = function.flags;
+    let profile = &functions.profile;
     let script_args = ScriptArgs::read(args, CmdError::text("ERR Bad number of keys provided"))?;
     let arguments = Arguments { keys: script_args.keys, args: script_args.args };
     let program = Program { form: Form::Function, flags, profile, only_reads };

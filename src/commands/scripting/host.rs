@@ -193,7 +193,9 @@ impl<'r, 'a> Run<'r, 'a> {
         if self.began.is_none() {
             self.read_clock();
         }
-        let (running, deadline, clock) = (self.running, self.deadline(), self.cx.read_clock);
+        let running = self.running;
+        let deadline = self.deadline();
+        let clock = self.cx.read_clock;
         let request = self.request;
         let may_wait = || {
             running.describe(request.args());

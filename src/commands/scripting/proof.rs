@@ -57,7 +57,8 @@ fn positions_by_spec(
     call: CallSite<'_>,
 ) -> Option<impl Iterator<Item = usize> + use<>> {
     let Begin::Index(begin) = spec.begin else { return None };
-    let (begin, given) = (usize::from(begin), call.args.len());
+    let begin = usize::from(begin);
+    let given = call.args.len();
     let (first, end, step) = match spec.find {
         Find::Range { last_key, step, .. } => {
             let end = match usize::try_from(last_key) {
@@ -68,7 +69,8 @@ fn positions_by_spec(
             (begin, end, usize::from(step))
         }
         Find::Count { index, first, step } => {
-            let (first, step) = (begin + usize::from(first), usize::from(step));
+            let first = begin + usize::from(first);
+            let step = usize::from(step);
             let count = call.args.get(begin + usize::from(index)).copied().flatten();
             let count = count.and_then(parse_i64).and_then(|count| usize::try_from(count).ok());
             let span = count.map_or(usize::MAX, |count| count.saturating_mul(step));

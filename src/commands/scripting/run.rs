@@ -84,7 +84,9 @@ pub(super) fn run(
     check_flags(cx, program.flags, program.only_reads)?;
     let defers = cx.defer_messages();
     cx.show_first(args.command(), args.request());
-    let (server, stats, lane) = (cx.server, cx.stats, cx.lane);
+    let server = cx.server;
+    let stats = cx.stats;
+    let lane = cx.lane;
     let running = server.scripts.begin(lane, cx.now, program.form, cx.client.is_trusted());
     if cx.execution.is_some_and(|execution| execution.transaction.queued.len() > 1) {
         running.record_indivisible();

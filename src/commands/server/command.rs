@@ -114,7 +114,8 @@ fn command_info(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
 
 /// Writes one command's entry with those of its subcommands, and records their positions.
 fn describe(out: &mut Encoder, table: &Table, command: &Registered, entries: &mut [Range<usize>]) {
-    let (spec, start) = (command.spec, out.len());
+    let spec = command.spec;
+    let start = out.len();
     let (first, last, step) = spec.legacy_range();
     out.array(10);
     out.bulk(spec.name.as_bytes());
@@ -172,12 +173,14 @@ fn describe_key(out: &mut Encoder, key: &KeySpec) {
     match key.find {
         Find::Range { last_key, step, limit } => {
             field(out, "type", "range");
-            let (last, step) = (i64::from(last_key), i64::from(step));
+            let last = i64::from(last_key);
+            let step = i64::from(step);
             numbers(out, &[("lastkey", last), ("keystep", step), ("limit", i64::from(limit))]);
         }
         Find::Count { index, first, step } => {
             field(out, "type", "keynum");
-            let (index, first) = (i64::from(index), i64::from(first));
+            let index = i64::from(index);
+            let first = i64::from(first);
             let step = i64::from(step);
             numbers(out, &[("keynumidx", index), ("firstkey", first), ("keystep", step)]);
         }

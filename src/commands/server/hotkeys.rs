@@ -83,7 +83,8 @@ fn hotkeys_start(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
             _ => return Err(CmdError::Syntax),
         }
     }
-    let (server, now) = (cx.server, cx.server.moment(cx.now));
+    let server = cx.server;
+    let now = cx.server.moment(cx.now);
     server.hot_keys.stop_if_due(now);
     match server.hot_keys.start(options, now, server.stats.workers().len()) {
         true => Ok(Reply::Ok),
@@ -107,7 +108,8 @@ fn read_metrics(args: &mut Args<'_>) -> CmdResult<Options> {
         let error = "ERR METRICS count does not match number of metric types provided";
         return Err(CmdError::text(error));
     }
-    let (mut by_time, mut by_traffic) = (false, false);
+    let mut by_time = false;
+    let mut by_traffic = false;
     for _ in 0..count {
         let name = args.bytes()?.to_ascii_uppercase();
         let is_tracked = match name.as_slice() {
@@ -160,7 +162,8 @@ pub const HOTKEYS_STOP: Command = Command::new(
 );
 
 fn hotkeys_stop(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> CmdResult<Reply> {
-    let (hot_keys, now) = (&cx.server.hot_keys, cx.server.moment(cx.now));
+    let hot_keys = &cx.server.hot_keys;
+    let now = cx.server.moment(cx.now);
     hot_keys.stop_if_due(now);
     Ok(if hot_keys.stop(now) { Reply::Ok } else { Reply::Nil })
 }
@@ -207,7 +210,8 @@ fn int(number: u64) -> Value {
 
 /// The fields of HOTKEYS GET, in their order.
 fn report(cx: &Ctx<'_>, run: &Tracking) -> Vec<(&'static str, Value)> {
-    let (options, end) = (&run.options, run.end());
+    let options = &run.options;
+    let end = run.end();
     let Tally { all, selected, sampled, by_time, by_traffic } = run.total();
     let is_selected = |slot: &Slot| match &options.slots {
         Some(slots) => slots.contains(*slot),

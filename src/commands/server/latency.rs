@@ -291,7 +291,8 @@ pub(super) fn counts_of(stats: &Stats, index: usize) -> [u64; BUCKETS] {
 fn write_histogram(out: &mut Encoder, counts: &[u64; BUCKETS]) {
     let total: u64 = counts.iter().sum();
     let mut points: Vec<(u64, u64)> = Vec::new();
-    let (mut seen, mut limit) = (0, 1);
+    let mut seen = 0;
+    let mut limit = 1;
     for (bucket, &count) in counts.iter().enumerate().filter(|&(_, &count)| count > 0) {
         let micros = bucket_limit(bucket).div_ceil(1000);
         while limit < micros {

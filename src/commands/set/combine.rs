@@ -206,7 +206,8 @@ fn reply(cx: &mut Ctx<'_>, args: &mut Args<'_>, operation: Operation) -> CmdResu
     let limits = cx.limits();
     let sets = sets(&cx.db, &keys)?;
     let out = &mut *cx.out;
-    let (mark, mut count) = (out.begin_deferred(), 0);
+    let mark = out.begin_deferred();
+    let mut count = 0;
     let mut put = |member: ValueRef<'_>| {
         bulk_value(out, member);
         count += 1;
@@ -323,7 +324,8 @@ fn sum(sets: &[Option<&Set>], limits: &Limits) -> Set {
 
 /// Inserts the members of all sets into a new one.
 fn merge<'a>(sets: impl Iterator<Item = &'a Set>, limits: &Limits) -> Set {
-    let (mut set, mut digits) = (Set::default(), itoa::Buffer::new());
+    let mut set = Set::default();
+    let mut digits = itoa::Buffer::new();
     for member in sets.flat_map(Set::iter) {
         set.insert(member.text(&mut digits), limits);
     }

@@ -44,7 +44,8 @@ pub const SISMEMBER: Command = Command::new(
 );
 
 fn sismember(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    let (key, member) = (args.key()?, args.bytes()?);
+    let key = args.key()?;
+    let member = args.bytes()?;
     let set = cx.db.get::<Set>(&key)?;
     Ok(Reply::Flag(set.is_some_and(|set| set.contains(member))))
 }

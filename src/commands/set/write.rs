@@ -120,7 +120,9 @@ pub const SMOVE: Command = Command::new(
 );
 
 fn smove(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    let (source, destination, member) = (args.key()?, args.key()?, args.bytes()?);
+    let source = args.key()?;
+    let destination = args.key()?;
+    let member = args.bytes()?;
     let limits = cx.limits();
     let there = cx.db.kind(&destination);
     let Some(mut set) = cx.db.get_mut::<Set>(&source)? else {

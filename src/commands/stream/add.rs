@@ -76,7 +76,9 @@ struct Options<'a> {
 impl<'a> Options<'a> {
     #[inline]
     fn read(args: &mut Args<'a>, cx: &Ctx<'_>) -> CmdResult<Options<'a>> {
-        let (mut trim, mut may_create, mut message) = (TrimOptions::default(), true, None);
+        let mut trim = TrimOptions::default();
+        let mut may_create = true;
+        let mut message = None;
         let id = loop {
             if args.take_word("NOMKSTREAM") {
                 may_create = false;
@@ -118,7 +120,8 @@ fn xadd(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
             return Ok(Reply::Written);
         }
     }
-    let (limits, now) = (cx.limits(), cx.now);
+    let limits = cx.limits();
+    let now = cx.now;
     let mut stream = if may_create {
         cx.db.get_or_create::<Stream>(&key)?
     } else {
@@ -168,7 +171,9 @@ fn answer_duplicate(
     message: &Message<'_>,
     wanted: Wanted,
 ) -> CmdResult<bool> {
-    let (limits, now, is_replayed) = (cx.limits().stream_idmp, cx.now, super::is_replayed(cx));
+    let limits = cx.limits().stream_idmp;
+    let now = cx.now;
+    let is_replayed = super::is_replayed(cx);
     let Some(mut stream) = cx.db.get_mut::<Stream>(key)? else { return Ok(false) };
     let Some(id) = message.original(&stream, wanted, is_replayed, now) else { return Ok(false) };
     stream

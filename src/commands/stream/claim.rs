@@ -215,7 +215,9 @@ fn read_min_idle(args: &mut Args<'_>) -> CmdResult<u64> {
 }
 
 fn xclaim(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    let (key, name, consumer) = (args.key()?, args.bytes()?, args.bytes()?);
+    let key = args.key()?;
+    let name = args.bytes()?;
+    let consumer = args.bytes()?;
     let stream = cx.db.get::<Stream>(&key)?;
     if stream.and_then(|stream| stream.group(name)).is_none() {
         return Err(group::missing(&key, name, ""));
@@ -286,7 +288,9 @@ pub const XAUTOCLAIM: Command = Command::new(
 );
 
 fn xautoclaim(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    let (key, name, consumer) = (args.key()?, args.bytes()?, args.bytes()?);
+    let key = args.key()?;
+    let name = args.bytes()?;
+    let consumer = args.bytes()?;
     cx.db.read(&key); // Record the access even if an argument is invalid.
     let min_idle = read_min_idle(args)?;
     let mut next = Some(ids::read_start(args.bytes()?)?);

@@ -90,7 +90,8 @@ pub const XSETID: Command = Command::new(
 fn xsetid(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let key = args.key()?;
     let last = ids::read(args.bytes()?)?;
-    let (mut added, mut max_deleted) = (None, None);
+    let mut added = None;
+    let mut max_deleted = None;
     while args.left() > 0 {
         if args.left() >= 2 && args.take_word("ENTRIESADDED") {
             added = Some(u64::try_from(read_counter(cx, args)?).map_err(|_| NEGATIVE_ADDED)?);

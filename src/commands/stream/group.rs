@@ -144,7 +144,9 @@ pub const XGROUP_CREATE: Command = Command::new(
 );
 
 fn xgroup_create(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    let (key, name, position) = (args.key()?, args.bytes()?, args.bytes()?);
+    let key = args.key()?;
+    let name = args.bytes()?;
+    let position = args.bytes()?;
     let mut options = Options::read(cx, args, true)?;
     let stream = cx.db.view::<Stream>(&key)?;
     let is_new = stream.is_none();
@@ -193,7 +195,9 @@ pub const XGROUP_SETID: Command = Command::new(
 );
 
 fn xgroup_setid(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    let (key, name, position) = (args.key()?, args.bytes()?, args.bytes()?);
+    let key = args.key()?;
+    let name = args.bytes()?;
+    let position = args.bytes()?;
     let mut options = Options::read(cx, args, false)?;
     let stream = cx.db.view::<Stream>(&key)?.ok_or(NO_STREAM)?;
     if stream.group(name).is_none() {
@@ -210,7 +214,8 @@ fn xgroup_setid(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     options.limit_entries_read(cx, args, added);
     let mut stream = cx.db.get_mut::<Stream>(&key)?.ok_or(NO_STREAM)?;
     stream.change_group(name, |group| {
-        (group.last_delivered, group.entries_read) = (position, options.entries_read);
+        group.last_delivered = position;
+        group.entries_read = options.entries_read;
     });
     drop(stream);
     cx.metadata_changed(&key, Some(Event::stream("xgroup-setid")));
@@ -236,7 +241,8 @@ pub const XGROUP_DESTROY: Command = Command::new(
 );
 
 fn xgroup_destroy(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    let (key, name) = (args.key()?, args.bytes()?);
+    let key = args.key()?;
+    let name = args.bytes()?;
     let mut stream = cx.db.get_mut::<Stream>(&key)?.ok_or(NO_STREAM)?;
     let removed = stream.remove_group(name);
     drop(stream);
@@ -265,7 +271,9 @@ pub const XGROUP_CREATECONSUMER: Command = Command::new(
 );
 
 fn xgroup_createconsumer(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    let (key, name, consumer) = (args.key()?, args.bytes()?, args.bytes()?);
+    let key = args.key()?;
+    let name = args.bytes()?;
+    let consumer = args.bytes()?;
     let now = cx.now;
     let mut stream = cx.db.get_mut::<Stream>(&key)?.ok_or(NO_STREAM)?;
     let created = stream.change_group(name, |group| group.add_consumer(consumer, now));
@@ -295,7 +303,9 @@ pub const XGROUP_DELCONSUMER: Command = Command::new(
 );
 
 fn xgroup_delconsumer(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    let (key, name, consumer) = (args.key()?, args.bytes()?, args.bytes()?);
+    let key = args.key()?;
+    let name = args.bytes()?;
+    let consumer = args.bytes()?;
     let mut stream = cx.db.get_mut::<Stream>(&key)?.ok_or(NO_STREAM)?;
     let removed = stream.change_group(name, |group| group.remove_consumer(consumer));
     let removed = removed.ok_or_else(|| unknown(&key, name))?;

@@ -112,8 +112,10 @@ impl<'a> Message<'a> {
 
 /// Propagates a stream's limits, so that they do not depend on a replica's settings.
 pub fn propagate_limits(cx: &mut Ctx<'_>, key: &Key<'_>, limits: IdmpLimits) {
-    let (duration, size) = (limits.duration_secs.to_string(), limits.max_size.to_string());
-    let (duration, size) = (duration.as_bytes(), size.as_bytes());
+    let duration = limits.duration_secs.to_string();
+    let size = limits.max_size.to_string();
+    let duration = duration.as_bytes();
+    let size = size.as_bytes();
     cx.propagate(&[b"XCFGSET", key.bytes, b"IDMP-DURATION", duration, b"IDMP-MAXSIZE", size]);
 }
 
@@ -145,7 +147,8 @@ fn xcfgset(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     if args.left() == 0 {
         return Err(NO_PARAMETER);
     }
-    let (mut duration, mut size) = (None, None);
+    let mut duration = None;
+    let mut size = None;
     while args.left() > 0 {
         if !take_limit(args, "IDMP-DURATION", IdmpLimits::DURATION_SECS, "seconds", &mut duration)?
             && !take_limit(args, "IDMP-MAXSIZE", IdmpLimits::MAX_SIZE, "entries", &mut size)?
@@ -208,14 +211,18 @@ pub const XIDMPRECORD: Command = Command::new(
 );
 
 fn xidmprecord(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    let (key, producer, iid) = (args.key()?, args.bytes()?, args.bytes()?);
+    let key = args.key()?;
+    let producer = args.bytes()?;
+    let iid = args.bytes()?;
     let id = ids::read(args.bytes()?)?;
     for (name, what) in [(producer, "producer"), (iid, "idempotent")] {
         if name.is_empty() {
             return Err(CmdError::owned(format!("ERR {what} ID must be non-empty")));
         }
     }
-    let (limits, now, is_replayed) = (cx.limits().stream_idmp, cx.now, super::is_replayed(cx));
+    let limits = cx.limits().stream_idmp;
+    let now = cx.now;
+    let is_replayed = super::is_replayed(cx);
     let mut stream = cx.db.get_mut::<Stream>(&key)?.ok_or(CmdError::NoSuchKey)?;
     if stream.get(id).is_none() {
         return Err(NO_ENTRY);

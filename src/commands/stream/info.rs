@@ -64,7 +64,9 @@ pub const XINFO_STREAM: Command = Command::new(
 );
 
 fn xinfo_stream(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    let (key, defaults, now) = (args.key()?, cx.limits().stream_idmp, cx.now);
+    let key = args.key()?;
+    let defaults = cx.limits().stream_idmp;
+    let now = cx.now;
     let stream = cx.db.get::<Stream>(&key)?.ok_or(CmdError::NoSuchKey)?;
     match args.left() {
         0 => {
@@ -243,10 +245,12 @@ pub const XINFO_CONSUMERS: Command = Command::new(
 );
 
 fn xinfo_consumers(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    let (key, label) = (args.key()?, args.bytes()?);
+    let key = args.key()?;
+    let label = args.bytes()?;
     let stream = cx.db.get::<Stream>(&key)?.ok_or(CmdError::NoSuchKey)?;
     let group = stream.group(label).ok_or_else(|| unknown(&key, label))?;
-    let (out, now) = (&mut *cx.out, cx.now);
+    let out = &mut *cx.out;
+    let now = cx.now;
     out.array(group.consumers().len());
     for consumer in group.consumers() {
         let since = |at: Millis| now.0.saturating_sub(at.0) as i64;

@@ -93,7 +93,8 @@ impl<'a> Options<'a> {
 }
 
 fn xnack(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    let (key, name) = (args.key()?, args.bytes()?);
+    let key = args.key()?;
+    let name = args.bytes()?;
     if cx.db.get::<Stream>(&key)?.and_then(|stream| stream.group(name)).is_none() {
         return Err(group::missing(&key, name, ""));
     }

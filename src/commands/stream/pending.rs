@@ -32,7 +32,8 @@ pub const XACK: Command = Command::new(
 );
 
 fn xack(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    let (key, name) = (args.key()?, args.bytes()?);
+    let key = args.key()?;
+    let name = args.bytes()?;
     let stream = cx.db.get::<Stream>(&key)?;
     if stream.and_then(|stream| stream.group(name)).is_none() {
         return Ok(Reply::Int(0));
@@ -112,7 +113,9 @@ impl<'a> Filter<'a> {
                 return Err(CmdError::Syntax);
             }
         }
-        let (start, end, count) = (args.bytes()?, args.bytes()?, args.int()?);
+        let start = args.bytes()?;
+        let end = args.bytes()?;
+        let count = args.int()?;
         let (start, end) = (ids::read_start(start)?, ids::read_end(end)?);
         let consumer = if args.left() > 0 { Some(args.bytes()?) } else { None };
         let count = usize::try_from(count).unwrap_or(0);
@@ -121,7 +124,8 @@ impl<'a> Filter<'a> {
 }
 
 fn xpending(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    let (key, name) = (args.key()?, args.bytes()?);
+    let key = args.key()?;
+    let name = args.bytes()?;
     let filter = Filter::read(args)?;
     let stream = cx.db.get::<Stream>(&key)?;
     let group = stream.and_then(|stream| stream.group(name));

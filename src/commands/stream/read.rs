@@ -73,7 +73,10 @@ impl<'a> Reading<'a> {
     /// # Errors
     /// If an option is invalid, or a stream has no ID.
     pub fn read(args: &mut Args<'a>, now: Millis, by_group: bool) -> CmdResult<Reading<'a>> {
-        let (mut count, mut wait, mut reader, mut no_ack) = (usize::MAX, None, None, false);
+        let mut count = usize::MAX;
+        let mut wait = None;
+        let mut reader = None;
+        let mut no_ack = false;
         let mut min_idle = None;
         loop {
             let token = args.token().ok_or(CmdError::Syntax)?;

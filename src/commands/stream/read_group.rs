@@ -172,7 +172,8 @@ fn serve(
     let now = cx.now;
     let mut stream = cx.db.get_mut::<Stream>(key)?.expect("the stream was looked up");
     let created = group::see(&mut stream, name, consumer, now);
-    let (mut given, logged) = (Vec::new(), cx.observers.contains(Observers::LOGGED));
+    let mut given = Vec::new();
+    let logged = cx.observers.contains(Observers::LOGGED);
     let mut again = idle;
     match from {
         From::New => {

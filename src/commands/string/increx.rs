@@ -83,7 +83,8 @@ struct Options<'a> {
 
 /// Reads the options, each of which may appear once.
 fn read_options<'a>(args: &mut Args<'a>) -> CmdResult<(Increment, Options<'a>)> {
-    let (mut increment, mut options) = (None, Options::default());
+    let mut increment = None;
+    let mut options = Options::default();
     while let Some(token) = args.token() {
         let has_expiry = options.expiry != ExpiryOption::Unspecified;
         match token.upper() {
@@ -133,7 +134,8 @@ fn increment_by<N: Number>(
         return Err(CmdError::text("ERR ENX flag requires an expiration"));
     }
     let entry = cx.db.write(key);
-    let (exists, expires) = (entry.is_some(), entry.is_some_and(|it| it.expiry().is_some()));
+    let exists = entry.is_some();
+    let expires = entry.is_some_and(|it| it.expiry().is_some());
     let zero = N::from(0);
     let old = cx.db.view_string(key)?.map_or(Ok(zero), N::from_value)?;
     let new = match bounded_sum(old, by, (lower, upper)) {

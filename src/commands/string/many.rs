@@ -149,7 +149,8 @@ fn msetex(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
 /// Reads the condition (`true` for XX: all keys must exist; `false` for NX: none may) and the
 /// expiry.
 fn read_options(args: &mut Args<'_>, cx: &Ctx<'_>) -> CmdResult<(Option<bool>, Lifetime)> {
-    let (mut all_exist, mut option) = (None, ExpiryOption::default());
+    let mut all_exist = None;
+    let mut option = ExpiryOption::default();
     while let Some(token) = args.token() {
         match token.upper() {
             arg @ (b"NX" | b"XX") => {

@@ -114,7 +114,9 @@ fn set_with_options(
     key: &Key<'_>,
     value: NewStr<'_>,
 ) -> CmdResult<Reply> {
-    let (mut condition, mut option, mut get) = (None, ExpiryOption::default(), false);
+    let mut condition = None;
+    let mut option = ExpiryOption::default();
+    let mut get = false;
     while let Some(token) = args.token() {
         match token.upper() {
             b"NX" => require(&mut condition, Condition::Absent)?,

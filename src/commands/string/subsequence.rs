@@ -140,7 +140,9 @@ mod tests {
                     if x == y { table[i][j] + 1 } else { table[i][j + 1].max(table[i + 1][j]) };
             }
         }
-        let (mut i, mut j, mut text) = (a.len(), b.len(), Vec::new());
+        let mut i = a.len();
+        let mut j = b.len();
+        let mut text = Vec::new();
         while i > 0 && j > 0 {
             if a[i - 1] == b[j - 1] {
                 text.insert(0, a[i - 1]);

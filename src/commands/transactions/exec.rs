@@ -49,7 +49,8 @@ fn exec(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         let mut lap = (cx.read_clock)();
         let defers = must_defer_messages(cx, execution) && cx.defer_messages();
         for queued in &execution.transaction.queued {
-            let (mark, was_over_limit) = (cx.out.mark(), cx.out.is_over_limit());
+            let mark = cx.out.mark();
+            let was_over_limit = cx.out.is_over_limit();
             match run(cx, queued, args.command(), &mut lap) {
                 Ok(Reply::Deferred) => {
                     if let Some(ticket) = cx.effects.awaiting.take() {
@@ -84,7 +85,8 @@ fn exec(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
 /// otherwise read a slot that the script has yet to lock. With several published messages, another
 /// client's message could otherwise come between them.
 fn must_defer_messages(cx: &Ctx<'_>, execution: &Execution) -> bool {
-    let (mut published, mut subscribes) = (0, false);
+    let mut published = 0;
+    let mut subscribes = false;
     for command in
         execution.transaction.queued.iter().filter_map(|it| cx.table.by_index(it.command))
     {

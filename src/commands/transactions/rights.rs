@@ -17,7 +17,8 @@ impl Ctx<'_> {
 
     /// Applies a pending ACL change to the copy of the users that the rest of the transaction sees.
     pub(in crate::commands) fn apply_pending_acl_change(&mut self, change: &AclRequest) {
-        let (users, acl) = (self.users(), &self.server.acl);
+        let users = self.users();
+        let acl = &self.server.acl;
         let changed = match change {
             AclRequest::SetUser { name, rules } => {
                 // Invalid rules change nothing. The control plane rejects them later.
@@ -66,8 +67,8 @@ mod tests {
         let mut replies = local.feed(b"EXEC\r\n");
         while let Some(ask) = local.control_requests.take() {
             let Request::Acl(change) = ask.request else { panic!("{:?}", ask.request) };
-            let (server, new) =
-                (&local.server, local.server.acl.new_users(&local.server.settings()));
+            let server = &local.server;
+            let new = local.server.acl.new_users(&local.server.settings());
             let users = match change {
                 AclRequest::SetUser { name, rules } => {
                     server.acl.users().with_rules(&name, &rules.0, new).expect("valid rules")

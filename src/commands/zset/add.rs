@@ -62,11 +62,13 @@ fn zadd(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let key = args.key()?;
     let options = Options::read(args)?;
     if options.increment {
-        let (increment, member) = (score(args)?, args.bytes()?);
+        let increment = score(args)?;
+        let member = args.bytes()?;
         return add_to(cx, &key, member, increment, options.condition);
     }
     // All scores are read before anything is changed.
-    let (mut scores, mut ahead) = (SmallVec::<[f64; 8]>::new(), *args);
+    let mut scores = SmallVec::<[f64; 8]>::new();
+    let mut ahead = *args;
     while ahead.left() > 0 {
         scores.push(score(&mut ahead)?);
         ahead.bytes()?;
@@ -97,7 +99,8 @@ pub fn add<'m>(
     elements: impl Iterator<Item = CmdResult<(f64, &'m [u8])>>,
 ) -> CmdResult<Changes> {
     let limits = cx.limits();
-    let (mut added, mut changed) = (0, 0);
+    let mut added = 0;
+    let mut changed = 0;
     if let Some(mut zset) = open(cx, key, condition)? {
         for element in elements {
             let (score, member) = element?;
@@ -150,7 +153,8 @@ struct Options {
 impl Options {
     fn read(args: &mut Args<'_>) -> CmdResult<Options> {
         let mut condition = Condition::default();
-        let (mut count_changes, mut increment) = (false, false);
+        let mut count_changes = false;
+        let mut increment = false;
         while let Some(token) = args.token() {
             match token.upper() {
                 b"NX" => condition.absent = true,
@@ -222,7 +226,8 @@ fn zincrby(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     // As in Redis, an increment that is spelled like a ZADD option is parsed as one, which leaves
     // too few arguments.
     let Options { condition, .. } = Options::read(args)?;
-    let (increment, member) = (score(args)?, args.bytes()?);
+    let increment = score(args)?;
+    let member = args.bytes()?;
     add_to(cx, &key, member, increment, condition)
 }
 
@@ -236,7 +241,8 @@ fn add_to(
     condition: Condition,
 ) -> CmdResult<Reply> {
     let limits = cx.limits();
-    let (mut outcome, mut changed) = (None, false);
+    let mut outcome = None;
+    let mut changed = false;
     if let Some(mut zset) = open(cx, key, condition)? {
         zset.update(member, &limits, |old| {
             let sum = old.map_or(increment, |old| old + increment);

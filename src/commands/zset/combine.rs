@@ -66,7 +66,8 @@ impl<'a> Combination<'a> {
     ) -> CmdResult<Combination<'a>> {
         let keys = read_keys(cx, args, count)?;
         let mut weights = SmallVec::new();
-        let (mut aggregate, mut scores) = (Aggregate::Sum, false);
+        let mut aggregate = Aggregate::Sum;
+        let mut scores = false;
         let weighed = operation != Operation::Difference;
         while let Some(token) = args.token() {
             match token.upper() {

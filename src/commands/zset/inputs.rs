@@ -259,7 +259,8 @@ impl<'a> Inputs<'a> {
             return elements;
         }
         let threshold = merge_threshold(first.len(), others.iter().map(|(other, _)| other.len()));
-        let (mut merged, mut digits) = (Set::default(), itoa::Buffer::new());
+        let mut merged = Set::default();
+        let mut digits = itoa::Buffer::new();
         let mut subtracted: SmallVec<[Source<'_>; 8]> = SmallVec::new();
         for &(other, _) in others {
             if other.len() < threshold {

@@ -62,8 +62,11 @@ impl<'a> Query<'a> {
     /// Reads both ends of the range and the options.
     pub fn read(args: &mut Args<'a>, form: Form) -> CmdResult<Query<'a>> {
         let (first, last) = (args.bytes()?, args.bytes()?);
-        let (mut by, mut reverse) = (form.by, form.reverse);
-        let (mut offset, mut count, mut scores) = (0, -1, false);
+        let mut by = form.by;
+        let mut reverse = form.reverse;
+        let mut offset = 0;
+        let mut count = -1;
+        let mut scores = false;
         while let Some(token) = args.token() {
             match token.upper() {
                 b"WITHSCORES" if form.scores => scores = true,
@@ -74,7 +77,8 @@ impl<'a> Query<'a> {
                 _ => return Err(CmdError::Syntax),
             }
         }
-        let (by, reverse) = (by.unwrap_or(By::Rank), reverse.unwrap_or(false));
+        let by = by.unwrap_or(By::Rank);
+        let reverse = reverse.unwrap_or(false);
         if by == By::Rank && count != -1 {
             return Err(LIMIT_BY_RANK);
         }
@@ -144,7 +148,8 @@ impl<'a> Query<'a> {
         let limits = cx.limits();
         let Some(zset) = cx.db.get::<Zset>(key)? else { return Ok(Zset::default()) };
         let ranks = self.ranks(zset);
-        let (mut copy, mut digits) = (Elements::with_capacity(ranks.len()), itoa::Buffer::new());
+        let mut copy = Elements::with_capacity(ranks.len());
+        let mut digits = itoa::Buffer::new();
         let add = |(member, score): (ValueRef<'_>, f64)| copy.push(member.text(&mut digits), score);
         let walk = zset.range(ranks);
         if self.reverse {

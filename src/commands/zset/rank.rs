@@ -60,7 +60,8 @@ fn zrevrank(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
 
 /// Replies with a member's rank, and with its score if requested.
 fn rank(cx: &mut Ctx<'_>, args: &mut Args<'_>, reverse: bool) -> CmdResult<Reply> {
-    let (key, member) = (args.key()?, args.bytes()?);
+    let key = args.key()?;
+    let member = args.bytes()?;
     if args.left() > 1 {
         return Err(args.wrong_arity());
     }

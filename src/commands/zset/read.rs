@@ -45,7 +45,8 @@ pub const ZSCORE: Command = Command::new(
 );
 
 fn zscore(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    let (key, member) = (args.key()?, args.bytes()?);
+    let key = args.key()?;
+    let member = args.bytes()?;
     match cx.db.get::<Zset>(&key)?.and_then(|zset| zset.score(member)) {
         Some(score) => cx.out.double(score),
         None => return Ok(Reply::Nil),

@@ -81,7 +81,9 @@ pub const ZREMRANGEBYRANK: Command = Command::new(
 );
 
 fn zremrangebyrank(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    let (key, start, stop) = (args.key()?, args.int()?, args.int()?);
+    let key = args.key()?;
+    let start = args.int()?;
+    let stop = args.int()?;
     let ranks = |zset: &Zset| bounds::ranks(start, stop, zset.len());
     remove_ranks(cx, &key, ranks, Event::zset("zremrangebyrank"))
 }

@@ -103,7 +103,9 @@ impl Proposal {
     /// # Errors
     /// If a node refused, a node that is not marked FAIL did not answer, or no majority agreed.
     pub fn end_round(&mut self, voters: Vec<Voter>) -> Result<Document, RoundError> {
-        let (mut newest, mut agreed, mut failure) = (Record::default(), 0, None);
+        let mut newest = Record::default();
+        let mut agreed = 0;
+        let mut failure = None;
         let majority = voters.len() / 2 + 1;
         for Voter { is_failed, answer } in voters {
             match answer {
@@ -113,7 +115,8 @@ impl Proposal {
                 }
                 Ok(Answer::Stored) => agreed += 1,
                 Ok(Answer::Refused(version)) => {
-                    (self.seen, failure) = (self.seen.max(version), Some(RoundError::Conflict));
+                    self.seen = self.seen.max(version);
+                    failure = Some(RoundError::Conflict);
                 }
                 Err(_) if is_failed => {}
                 Err(reason) => failure = Some(RoundError::Silent(reason)),

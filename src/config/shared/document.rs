@@ -174,7 +174,8 @@ mod tests {
 
     #[test]
     fn deleted_users_take_bounded_space_and_stay_deleted() {
-        let (mut document, own) = (Document::default(), ["app", "lease-7"]);
+        let mut document = Document::default();
+        let own = ["app", "lease-7"];
         let names: Vec<_> = (0..20_000).map(|number| format!("lease-{number}")).collect();
         for some in names.chunks(500) {
             document.version.0 += 1;

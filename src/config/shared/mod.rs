@@ -38,7 +38,8 @@ impl Setting {
     /// Whether the shared configuration may have this setting.
     #[must_use]
     pub fn is_shareable(&self) -> bool {
-        let (spec, never) = (&self.spec, ConfigFlags::LOCAL | ConfigFlags::SENSITIVE);
+        let spec = &self.spec;
+        let never = ConfigFlags::LOCAL | ConfigFlags::SENSITIVE;
         (spec.flags.contains(ConfigFlags::SHARED) || SHARED_SECTIONS.contains(&spec.section))
             && spec.when == When::AtRuntime
             && !spec.flags.intersects(never)

@@ -131,7 +131,8 @@ fn only_shareable_settings_are_stored_and_applied() {
     for setting in TABLE {
         let (name, value) = (setting.spec.name, setting.argument(&defaults));
         let stored = entries_for(defaults.clone(), &[(name.as_bytes(), value.as_bytes())]);
-        let (entry, mut settings) = ([(name.to_owned(), value)].into(), defaults.clone());
+        let entry = [(name.to_owned(), value)].into();
+        let mut settings = defaults.clone();
         let replaced = swap_settings(&mut settings, &entry);
         assert!(settings == defaults, "{name}");
         match stored {

@@ -78,7 +78,8 @@ impl Settings {
     /// Sets what `autopilot-seeds` implies.
     pub fn apply_autopilot(&mut self) {
         if self.has_autopilot() {
-            (self.cluster_shard_failover, self.cluster_allow_replica_migration) = (true, false);
+            self.cluster_shard_failover = true;
+            self.cluster_allow_replica_migration = false;
         }
     }
 }

@@ -135,7 +135,8 @@ impl Applier {
         out.clear();
         if let Ok((_, now, began)) = entered {
             let elapsed = clock.read().saturating_duration_since(began);
-            let (stats, client) = (server.stats.worker(lane), &*client.shared);
+            let stats = server.stats.worker(lane);
+            let client = &*client.shared;
             let recorder = CommandRecorder { server, settings, stats, now, client };
             command_stats::record_batch(&recorder, &steps[..applied], elapsed, true);
             record_slots(&recorder, &job.round, items, &batch, elapsed);
@@ -146,7 +147,9 @@ impl Applier {
 /// Adds a write and its keys to a batch.
 #[inline]
 fn add<'a>(batch: &mut Batch<'a>, server: &Server, round: &'a Round, item: &Item) {
-    let (command, request, first_key) = (item.command, round.request(item), batch.keys.len());
+    let command = item.command;
+    let request = round.request(item);
+    let first_key = batch.keys.len();
     match item.slot {
         Some(slot) => {
             let key = request.arg(1);

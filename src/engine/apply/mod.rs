@@ -108,7 +108,8 @@ impl ParallelApply {
         let server = Arc::clone(&worker.server);
         let mut input = Input { buffer, refill, db: session.client.db, is_unsuitable: false };
         let mut applier = Applier::new(Arc::clone(&session.client.shared));
-        let (began, mut prepared) = (Instant::now(), None);
+        let began = Instant::now();
+        let mut prepared = None;
         while let Some(round) = prepared.take().or_else(|| self.prepare(worker, &mut input)) {
             self.pool.take_if(|pool| pool.size != helpers);
             self.pool.get_or_insert_with(|| Pool::start(helpers, worker, &session.client.shared));
@@ -206,7 +207,8 @@ impl ParallelApply {
         // Clients get at least a third of the time.
         let pause = (duration / 2).min(TURN_DURATION);
         self.yields_until = others_waited.then(|| Instant::now() + pause);
-        (self.was_used, self.backoff) = (true, 0);
+        self.was_used = true;
+        self.backoff = 0;
     }
 }
 

@@ -28,13 +28,17 @@ impl Pool {
     pub(super) fn start(size: usize, model: &mut Worker, link: &Arc<ClientShared>) -> Pool {
         let mut threads = Vec::new();
         for index in 0..size {
-            let (server, link) = (Arc::clone(&model.server), Arc::clone(link));
-            let (rng, table, (jobs, receiver)) = (model.rng.fork(), model.table, channel());
+            let server = Arc::clone(&model.server);
+            let link = Arc::clone(link);
+            let rng = model.rng.fork();
+            let table = model.table;
+            let (jobs, receiver) = channel();
             let thread = std::thread::Builder::new().name(format!("apply-{}", index + 1));
             let started = thread.spawn(move || {
                 let mut worker = Worker::new(server.lane(Lane::Apply(index)), server, rng);
                 worker.table = table;
-                let (mut applier, first) = (Applier::new(link), index * PARTITIONS / size);
+                let mut applier = Applier::new(link);
+                let first = index * PARTITIONS / size;
                 while let Some(job) = next_job(&receiver) {
                     worker.clock.resync();
                     applier.take_partitions(&mut worker, &job, (first..PARTITIONS).chain(0..first));

@@ -87,10 +87,13 @@ impl Round {
         let requests = Batch::of_whole_requests(input, max);
         let expected = requests.len() / PARTITIONS * 3 / 2;
         let mut partitions = std::array::from_fn(|_| Vec::with_capacity(expected));
-        let (mut tail, mut framing) = (Vec::new(), Vec::new());
+        let mut tail = Vec::new();
+        let mut framing = Vec::new();
         let mut splitter =
             Splitter { server, db, in_transaction: false, in_tail: SlotSet::empty() };
-        let (mut latest, mut position, mut complete) = (None, 0, (0, 0, db));
+        let mut latest = None;
+        let mut position = 0;
+        let mut complete = (0, 0, db);
         let mut is_cut_short = false;
         for (index, request) in requests.iter(input).enumerate() {
             let command = admission::look_up(table, request, latest).ok();
@@ -106,7 +109,8 @@ impl Round {
                 Destination::Framing => &mut framing,
             };
             let wire_len = requests.wire_len(index) as usize;
-            let (start, len) = (position as u32, wire_len.min(PREFETCH_MAX) as u16);
+            let start = position as u32;
+            let len = wire_len.min(PREFETCH_MAX) as u16;
             list.push(Item { command, index: index as u32, start, len, slot, db: splitter.db });
             position += wire_len;
             if !splitter.in_transaction {
@@ -132,7 +136,8 @@ impl Round {
     #[inline]
     pub(super) fn prefetch(&self, items: &[Item]) {
         for item in items {
-            let (start, len) = (item.start as usize, usize::from(item.len));
+            let start = item.start as usize;
+            let len = usize::from(item.len);
             let first = self.bytes.as_ptr().wrapping_add(start);
             (0..len).step_by(CACHE_LINE).for_each(|at| prefetch(first.wrapping_add(at)));
             prefetch(first.wrapping_add(len.saturating_sub(1)));

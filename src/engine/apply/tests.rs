@@ -61,7 +61,8 @@ fn stream<S: AsRef<str>>(lines: &[S]) -> Vec<u8> {
 
 /// Writes whose results depend on their order, on few keys.
 fn random_lines(rng: &mut Rng, count: usize) -> Vec<String> {
-    let (mut lines, mut in_transaction) = (Vec::new(), false);
+    let mut lines = Vec::new();
+    let mut in_transaction = false;
     for n in 0..count {
         let (a, b) = (rng.index(200), rng.index(200));
         lines.push(match rng.index(200) {
@@ -98,7 +99,8 @@ fn several_threads_produce_the_same_data_and_log_as_one() {
     let mut rng = Rng::from_seed(7);
     for threads in [2, 3, 8] {
         let bytes = stream(&random_lines(&mut rng, 6_000));
-        let (mut serial, mut parallel) = (Replica::new(1), Replica::new(threads));
+        let mut serial = Replica::new(1);
+        let mut parallel = Replica::new(threads);
         assert_eq!(serial.receive(&bytes), Progress::NeedsInput);
         let mut rest = &bytes[..];
         while !rest.is_empty() {
@@ -119,7 +121,8 @@ fn reader_sees_only_prefixes_of_the_stream() {
     let keys: Vec<String> = (0..50).map(|n| format!("k{n}")).collect();
     let lines: Vec<String> = keys.iter().map(|key| format!("INCR {key}")).collect();
     let bytes = stream(&lines).repeat(40);
-    let (mut reader, is_done) = (replica.local.another(1), AtomicBool::new(false));
+    let mut reader = replica.local.another(1);
+    let is_done = AtomicBool::new(false);
     let mget = [&["MGET".to_owned()], &keys[..]].concat();
     std::thread::scope(|scope| {
         scope.spawn(|| {
@@ -193,7 +196,8 @@ fn write_across_partitions_takes_later_writes_of_its_slots_to_the_tail() {
     let replica = Replica::new(2);
     assert!(Slot::of(b"a").index().abs_diff(Slot::of(b"b").index()) > Slot::COUNT / PARTITIONS);
     let lines = ["SET a 1", "RENAME a b", "SET b 2", "SET c 1", "DEL {c}1 {c}2", "PING", "SET d 1"];
-    let (server, table) = (&replica.local.server, replica.worker.table);
+    let server = &replica.local.server;
+    let table = replica.worker.table;
     let round = Round::split(server, table, &stream(&lines), 0, usize::MAX);
     assert_eq!(round.tail.iter().map(|item| item.index).collect::<Vec<_>>(), [1, 2]);
     assert_eq!(round.partitions.iter().map(Vec::len).sum::<usize>(), 3);

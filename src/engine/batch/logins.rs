@@ -26,7 +26,8 @@ pub(super) fn may_continue(session: &mut Session, worker: &mut Worker) -> bool {
         return true;
     }
     let (_, refs) = worker.lend();
-    let (settings, stats) = (refs.settings, &refs.server.stats);
+    let settings = refs.settings;
+    let stats = &refs.server.stats;
     let shared = &client.shared;
     let unread = shared.output_bytes.load(Ordering::Relaxed);
     if unread > settings.unauthenticated_max_bulk_len {

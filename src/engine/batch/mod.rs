@@ -128,8 +128,10 @@ fn attempt(
     let (driver, mut refs) = worker.lend();
     refs.suspender = stack.suspender();
     let stage::WorkerRefs { lane, server, table, settings, clock, .. } = refs;
-    let (one_by_one, may_suspend) = (options.one_by_one, !matches!(stack, Stack::Worker));
-    let (mut batch, planned) = (Batch::default(), execution.as_ref());
+    let one_by_one = options.one_by_one;
+    let may_suspend = !matches!(stack, Stack::Worker);
+    let mut batch = Batch::default();
+    let planned = execution.as_ref();
     let context =
         PlanContext { server, table, settings, execution: planned, one_by_one, may_suspend };
     batch.plan(context, client, requests);
@@ -168,7 +170,8 @@ fn attempt(
     if ran.taken > 0 {
         let elapsed = clock.read().saturating_duration_since(ran.began);
         let deferred = effects.awaiting.and_then(|_| DeferredCommand::of(&steps[0], ran.began));
-        let (stats, client) = (server.stats.worker(lane), &*client.shared);
+        let stats = server.stats.worker(lane);
+        let client = &*client.shared;
         let account = CommandRecorder { server, settings, stats, now: ran.now, client };
         let is_answered = ran.blocked.is_none() && deferred.is_none();
         command_stats::record_batch(&account, &steps[..ran.taken], elapsed, is_answered);
@@ -204,7 +207,9 @@ fn conclude(
     ran: BatchOutcome,
     effects: &mut Effects,
 ) -> usize {
-    let (taken, view, began) = (ran.taken, ran.view, ran.began);
+    let taken = ran.taken;
+    let view = ran.view;
+    let began = ran.began;
     session.client.shared.commands.add(effects.calls);
     // Pushes and deferred replies are checked against the limit when they are sent.
     session.out.set_limit(usize::MAX);
@@ -252,7 +257,8 @@ fn settle(
     session.muted = effects.muted;
     if ran.need.is_some() && ran.blocked.is_none() {
         let position = effects.logged_to.or(ran.barrier);
-        let (tenure, is_local) = (ran.tenure, ran.is_local);
+        let tenure = ran.tenure;
+        let is_local = ran.is_local;
         defer(session, DeferredReplies { position, tenure, is_local, replies: ran.replies });
     }
     if let Some(wait) = ran.blocked {
@@ -308,7 +314,8 @@ fn postpone(
 fn restore_transaction(client: &mut Client, execution: Option<Execution>) {
     if let Some(Execution { transaction, watching }) = execution {
         client.set(ClientFlags::MULTI, true);
-        (client.transaction, client.watching) = (transaction, watching);
+        client.transaction = transaction;
+        client.watching = watching;
         client.publish_queue();
         client.publish_watches();
     }

@@ -106,7 +106,8 @@ pub(super) fn run(
         if is_misplanned || value_size::must_leave(cx, step, keys, (ran.taken, len)) {
             break;
         }
-        let (changes, written) = (cx.effects.changes, cx.out.len());
+        let changes = cx.effects.changes;
+        let written = cx.out.len();
         if ran.need.is_some() {
             ran.replies.begin(cx.out);
         }
@@ -368,7 +369,8 @@ fn mute(cx: &mut Ctx<'_>, mark: Mark) {
 
 #[cold]
 fn settle_flags(cx: &mut Ctx<'_>, mark: Mark, step: &Step<'_>) {
-    let (command, pushes) = (step.command, step.called && step.flags.contains(PUSHES));
+    let command = step.command;
+    let pushes = step.called && step.flags.contains(PUSHES);
     let flags = cx.client.flags;
     // Inside MULTI, ASKING applies to the whole transaction.
     let kept = flags.contains(ClientFlags::ASKING | ClientFlags::MULTI);

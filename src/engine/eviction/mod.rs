@@ -214,10 +214,13 @@ impl EvictionDriver {
         if !may_evict(server, settings) {
             return RoundOutcome::NothingLeft; // the role changed meanwhile
         }
-        let (journal, garbage) = (&mut self.journal, server.garbage.hold());
-        let (mut sink, mut misses) = (Sink { server, settings, journal, garbage, count: 0 }, 0);
+        let journal = &mut self.journal;
+        let garbage = server.garbage.hold();
+        let mut sink = Sink { server, settings, journal, garbage, count: 0 };
+        let mut misses = 0;
         let ended = loop {
-            let (wanted, before) = (excess(), sink.count);
+            let wanted = excess();
+            let before = sink.count;
             if wanted == 0 {
                 break RoundOutcome::Sufficed;
             }

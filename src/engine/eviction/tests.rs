@@ -102,9 +102,10 @@ fn object_freq_and_idletime_depend_on_the_policy() {
     for policy in [AllkeysLru, AllkeysLfu, AllkeysS3fifo, AllkeysAdaptive] {
         let mut local = local(policy);
         local.check("SET k v => +OK\n GET k => \"v\"");
-        let (frequency, idle) =
-            (local.run(&["OBJECT", "FREQ", "k"]), local.run(&["OBJECT", "IDLETIME", "k"]));
-        let (frequency, idle) = (show(&frequency), show(&idle));
+        let frequency = local.run(&["OBJECT", "FREQ", "k"]);
+        let idle = local.run(&["OBJECT", "IDLETIME", "k"]);
+        let frequency = show(&frequency);
+        let idle = show(&idle);
         match policy {
             AllkeysLru => assert!(idle == ":0" && frequency.starts_with("-ERR An LFU"), "{idle}"),
             AllkeysLfu => assert!(frequency == ":6" && idle.starts_with("-ERR An LFU"), "{idle}"),
@@ -156,7 +157,9 @@ fn background_thread_evicts_after_the_limit_is_lowered() {
     let mut local = local(MaxmemoryPolicy::AllkeysRandom);
     overfill(&mut local, &[]);
     let settings = Settings { maxmemory: LIMIT / 8, ..Settings::clone(&local.server.settings()) };
-    let (mut driver, mut rng, clock) = (EvictionDriver::default(), Rng::from_seed(1), Clock::new());
+    let mut driver = EvictionDriver::default();
+    let mut rng = Rng::from_seed(1);
+    let clock = Clock::new();
     while driver.evict_in_background(EvictionContext {
         server: &local.server,
         settings: &settings,
@@ -176,9 +179,12 @@ fn nothing_is_evicted_while_the_dataset_is_loaded() {
     overfill(&mut local, &[]);
     let before = evicted(&local);
     let settings = Settings { maxmemory: LIMIT / 8, ..Settings::clone(&local.server.settings()) };
-    let (mut driver, mut rng, clock) = (EvictionDriver::default(), Rng::from_seed(1), Clock::new());
+    let mut driver = EvictionDriver::default();
+    let mut rng = Rng::from_seed(1);
+    let clock = Clock::new();
     let mut help = |local: &Local| {
-        let (server, settings) = (&*local.server, &settings);
+        let server = &*local.server;
+        let settings = &settings;
         driver.evict_in_background(EvictionContext {
             server,
             settings,
@@ -216,7 +222,8 @@ fn evictions_in_batches_are_logged_in_each_key_s_order() {
     primary.server.log.set_logging(crate::replication::Logging::On);
     std::thread::scope(|scope| {
         for index in 1..=2 {
-            let (mut writer, value) = (primary.another(index), "v".repeat(1000));
+            let mut writer = primary.another(index);
+            let value = "v".repeat(1000);
             scope.spawn(move || {
                 let mut rng = Rng::from_seed(index as u64);
                 for _ in 0..200 {
@@ -229,7 +236,8 @@ fn evictions_in_batches_are_logged_in_each_key_s_order() {
             });
         }
     });
-    let (mut keys, mut deletions) = (std::collections::BTreeSet::new(), 0);
+    let mut keys = std::collections::BTreeSet::new();
+    let mut deletions = 0;
     for line in primary.log() {
         match line.split(' ').collect::<Vec<_>>()[..] {
             ["SET", key, _] => _ = keys.insert(key.to_owned()),

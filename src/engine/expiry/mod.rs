@@ -48,7 +48,8 @@ pub fn expire_step(server: &Server, lane: usize, clock: &Clock) -> Option<Swept>
         }
         Removed::Emptied(key) => observers::emptied(server, place, key),
     };
-    let (began, mut garbage) = (clock.read(), Vec::new());
+    let began = clock.read();
+    let mut garbage = Vec::new();
     let now = sweep_time(server, clock.unix(began));
     let swept = server.sweeper.run(&server.keyspace, now, VISITS, &mut garbage, report);
     drop(guard);

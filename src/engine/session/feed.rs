@@ -77,7 +77,8 @@ impl Session {
         if !stream.raw.is_empty() {
             let rest = std::mem::replace(buffer, stream.raw.split());
             buffer.extend_from_slice(&rest);
-            (stream.run, self.requests) = (0, Requests::default());
+            stream.run = 0;
+            self.requests = Requests::default();
             drop(self.client.take_transaction());
         }
         true

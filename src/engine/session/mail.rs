@@ -68,8 +68,8 @@ impl Session {
     fn write_served(&mut self, reply: Bytes, logged_to: Option<WritePosition>) {
         let Some(Wait::Keys(wait)) = self.wait.take() else { return };
         self.stop_waiting();
-        let (mark, reason) =
-            (self.out.mark(), wait.reason_when_served(&reply, logged_to.is_some()));
+        let mark = self.out.mark();
+        let reason = wait.reason_when_served(&reply, logged_to.is_some());
         wait.write_reply(reply, &mut self.out);
         self.drop_unwanted_reply(mark);
         self.client.logged_to = self.client.logged_to.and(logged_to);

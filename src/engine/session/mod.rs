@@ -171,7 +171,8 @@ impl Session {
         output_bytes: usize,
         output_chunks: usize,
     ) {
-        let (shared, parser) = (&self.client.shared, &self.requests.parser);
+        let shared = &self.client.shared;
+        let parser = &self.requests.parser;
         shared.query_bytes.store((parser.buffered() + other_input.0) as u64, Ordering::Relaxed);
         shared.query_capacity.store((parser.capacity() + other_input.1) as u64, Ordering::Relaxed);
         shared.output_bytes.store(output_bytes as u64, Ordering::Relaxed);

@@ -62,7 +62,8 @@ fn run(local: &mut Local, request: &[String]) -> bool {
                 local.deliver(Mail::Reply { ticket: from.ticket, answer: Ok(Value::ok()) });
             }
         }
-        let (id, server) = (local.client().shared.id, &local.server);
+        let id = local.client().shared.id;
+        let server = &local.server;
         let ticket = server.waiters.cancel(id).or_else(|| server.durability.cancel(id));
         if let Some(ticket) = ticket {
             local.deliver(Mail::Unblock { ticket, with_error: false });

@@ -32,7 +32,8 @@ fn demotion_does_not_hide_the_end_of_a_reservation() {
 #[test]
 fn blocked_client_is_rechecked_once_however_often_its_other_key_changes() {
     let local = Local::default();
-    let (mut consumer, mut producer) = (local.another(1), local.another(2));
+    let mut consumer = local.another(1);
+    let mut producer = local.another(2);
     assert!(consumer.feed(b"BLPOP a b 0\r\n").is_empty());
     for _ in 0..2 {
         while_reserved(&local, b"b", || {
@@ -48,7 +49,8 @@ fn blocked_client_is_rechecked_once_however_often_its_other_key_changes() {
 fn time_and_permissions_are_those_after_the_wait_for_a_lock() {
     let local = Local::default();
     let server = &local.server;
-    let (mut locker, mut reader) = (local.another(1), local.another(2));
+    let mut locker = local.another(1);
+    let mut reader = local.another(2);
     let set_rules = |rules: &[&str]| {
         let new = server.acl.new_users(&server.settings());
         server.put_users(server.acl.users().with_rules(b"u", rules, new).expect("valid rules"));
@@ -79,7 +81,8 @@ fn time_and_permissions_are_those_after_the_wait_for_a_lock() {
 #[test]
 fn blocked_client_whose_slot_was_reserved_is_not_served_during_a_pause() {
     let local = Local::default();
-    let (mut mover, mut producer) = (local.another(1), local.another(2));
+    let mut mover = local.another(1);
+    let mut producer = local.another(2);
     assert!(mover.feed(b"BLMOVE a b LEFT LEFT 0\r\n").is_empty());
     while_reserved(&local, b"b", || producer.check("RPUSH a x => :1"));
     local.server.conditions.set(Condition::PAUSE_WRITES, true);

@@ -28,7 +28,8 @@ fn logged(local: &Local, from: &mut u64) -> Vec<String> {
 
 #[test]
 fn script_writes_propagate_as_one_block() {
-    let (mut local, mut at) = (Local::default(), 0);
+    let mut local = Local::default();
+    let mut at = 0;
     local.server.log.set_logging(Logging::On);
     eval(&mut local, "redis.call('set', KEYS[1], 1)", &["a"], &[]);
     eval(
@@ -50,7 +51,8 @@ fn script_writes_propagate_as_one_block() {
 
 #[test]
 fn repl_none_writes_propagate_during_a_slot_migration() {
-    let (mut local, mut at) = (Local::default(), 0);
+    let mut local = Local::default();
+    let mut at = 0;
     local.server.log.set_logging(Logging::On);
     let script = "redis.set_repl(redis[ARGV[1]]) redis.call('set', KEYS[1], ARGV[1])";
     for audience in ["REPL_NONE", "REPL_AOF", "REPL_REPLICA"] {
@@ -64,7 +66,8 @@ fn repl_none_writes_propagate_during_a_slot_migration() {
 
 #[test]
 fn script_with_undeclared_keys_is_propagated_once() {
-    let (mut local, mut at) = (Local::default(), 0);
+    let mut local = Local::default();
+    let mut at = 0;
     local.server.log.set_logging(Logging::On);
     local.run(&["RPUSH", "list", "1", "2"]);
     local.run(&["SET", "count", "1", "PX", "100000"]);
@@ -101,9 +104,11 @@ fn script_emits_each_notification_once_and_in_order() {
         save: Vec::new(),
         ..Settings::default()
     };
-    let (mut local, mut at) = (Local::with_settings(settings), 0);
+    let mut local = Local::with_settings(settings);
+    let mut at = 0;
     local.server.log.set_logging(Logging::On);
-    let (mut listener, mut monitor) = (local.another(1), local.another(2));
+    let mut listener = local.another(1);
+    let mut monitor = local.another(2);
     listener.feed(b"PSUBSCRIBE *\r\n");
     monitor.feed(b"MONITOR\r\n");
     local.run(&["SET", "old", "1", "PX", "1"]);

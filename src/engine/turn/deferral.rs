@@ -73,8 +73,10 @@ impl Session {
         let DeferredReplies { position, tenure, is_local, replies } = deferred;
         let now = worker.clock.time().0;
         let (_, refs) = worker.lend();
-        let (server, settings) = (refs.server, refs.settings);
-        let (replies, log) = (replies.up_to(&self.out), &server.log);
+        let server = refs.server;
+        let settings = refs.settings;
+        let replies = replies.up_to(&self.out);
+        let log = &server.log;
         let is_linearizable = replies.has(Reason::LinearizableRead) || replies.has(Reason::Timeout);
         let need = need_of_writes(log.wants_propagation(), server, settings).unwrap_or_default();
         let need =

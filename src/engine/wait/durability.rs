@@ -176,7 +176,8 @@ mod tests {
     /// Compares the wait of WAIT with that of a held reply, before and at the deadline.
     #[test]
     fn client_unblock_ends_wait_but_never_releases_held_replies() {
-        let (settings, durability) = (Settings::default(), Durability::new(0));
+        let settings = Settings::default();
+        let durability = Durability::new(0);
         let [reports, releases] =
             [Outcome::Report(Report::Replicas), Outcome::Release(Replies::default())].map(wait);
         for (wakeup, of_report, of_release) in [

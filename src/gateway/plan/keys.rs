@@ -19,7 +19,8 @@ impl Planner<'_, '_> {
     /// CROSSSLOT.
     #[inline]
     pub(super) fn slot_of(&self, call: &Call<'_>) -> CmdResult<Option<Slot>> {
-        let (mut first, mut is_one) = (None, true);
+        let mut first = None;
+        let mut is_one = true;
         if self.is_sharded() {
             admission::each_routed_key(call.command, call.request, |key| {
                 let slot = Slot::of(key);
@@ -51,12 +52,14 @@ impl<'r> Pieces<'r> {
         let Call { command, request, .. } = *call;
         let (_, last_key, step) = command.key_range.ok_or(CROSS_SLOT)?;
         // Each piece gets the arguments after the keys, such as the path of JSON.MGET.
-        let (step, end) =
-            (usize::from(step), request.len() + 1 - usize::from(last_key.unsigned_abs()));
+        let step = usize::from(step);
+        let end = request.len() + 1 - usize::from(last_key.unsigned_abs());
         if !(end - 1).is_multiple_of(step) {
             return Err(CmdError::WrongArity { command: command.spec.name });
         }
-        let (mut indexes, mut by_slot, mut order) = (BTreeMap::new(), Vec::new(), Vec::new());
+        let mut indexes = BTreeMap::new();
+        let mut by_slot = Vec::new();
+        let mut order = Vec::new();
         for at in (1..end).step_by(step) {
             let slot = Slot::of(request.arg(at));
             let index = *indexes.entry(slot).or_insert_with(|| {

@@ -236,7 +236,8 @@ impl<'p> Planner<'p, '_> {
     fn fail(&mut self, error: &CmdError) -> Planned {
         let mut out = Encoder::default();
         out.error(error.wire());
-        let (stats, worker) = (&self.cx.server.stats, self.cx.client.shared.worker());
+        let stats = &self.cx.server.stats;
+        let worker = self.cx.client.shared.worker();
         stats.count_error(worker, &error.to_string());
         stats.worker(worker).errors.add(1);
         self.reply(out.into_bytes())
@@ -287,7 +288,8 @@ impl<'p> Planner<'p, '_> {
 
     /// Plans CLIENT TRACKING. The mode takes effect if the nodes accept the arguments.
     fn tracking(&mut self, call: &Call<'_>) -> CmdResult<Planned> {
-        let (mut mode, mut options) = (Tracking::On, call.request.args().skip(3));
+        let mut mode = Tracking::On;
+        let mut options = call.request.args().skip(3);
         while let Some(option) = options.next() {
             match &option.to_ascii_uppercase()[..] {
                 b"REDIRECT" if self.is_sharded() => return Err(NO_REDIRECT),

@@ -52,7 +52,8 @@ impl Planner<'_, '_> {
 
     /// Caches the script whose text a request has, or returns the one whose digest it has.
     pub(super) fn note_script(&self, call: &Call<'_>) -> Option<Arc<CachedScript>> {
-        let (cx, request) = (&*self.cx, call.request);
+        let cx = &*self.cx;
+        let request = call.request;
         let (text, is_loaded) = match call.command.spec.name {
             "eval" | "eval_ro" => (request.arg(1), false),
             "script|load" => (request.arg(2), true),

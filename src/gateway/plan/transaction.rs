@@ -148,7 +148,8 @@ impl Planner<'_, '_> {
 
     #[inline(never)]
     pub(super) fn queue(&mut self, call: &Call<'_>) -> CmdResult<Planned> {
-        let (command, may_split) = (call.command, self.cx.settings.gateway_split_transactions);
+        let command = call.command;
+        let may_split = self.cx.settings.gateway_split_transactions;
         check_nested(command, self.is_sharded())?;
         let (slot, pieces) = match (self.slot_of(call), command.route) {
             (Err(_), Route::Split(merge)) if may_split => (None, Some(Pieces::of(call, merge)?)),
@@ -196,7 +197,8 @@ impl Planner<'_, '_> {
             self.modes.watch = None;
             return self.fail(&CmdError::ExecAbort);
         }
-        let (watch, flags) = (self.modes.watch, transaction.flags);
+        let watch = self.modes.watch;
+        let flags = transaction.flags;
         let kind = match watch {
             Some(_) => Kind::WatchedExec,
             None if transaction.flushes_scripts => Kind::Barrier,

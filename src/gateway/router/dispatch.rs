@@ -99,7 +99,8 @@ impl<T: Default> Router<T> {
             self.links.push(Link::new(node, cx.now));
             self.links.len() - 1
         });
-        let (link, part) = (&mut self.links[at], &self.round.parts[index]);
+        let link = &mut self.links[at];
+        let part = &self.round.parts[index];
         let needs_tracking = self.modes.tracking != Tracking::Off
             && !matches!(part.target, Target::Home | Target::Shard(..) | Target::Optional(_));
         if needs_tracking && !link.remote.tracks {
@@ -163,12 +164,15 @@ impl<T: Default> Router<T> {
     /// and those of its slot are behind the fence.
     #[cold]
     pub(super) fn retry(&mut self, cx: &mut Context<'_>) -> bool {
-        let (mut range, began) = (self.round.oldest_parts(), self.round.began);
+        let mut range = self.round.oldest_parts();
+        let began = self.round.began;
         let first_unsent = self.round.next_unsent(range.clone()).expect("the round is stalled");
         if self.round.in_flight() == 0 {
             range.end = self.round.parts.len();
         }
-        let (now, timeout, is_blocking) = (cx.now, cx.settings.gateway_timeout, self.is_blocked());
+        let now = cx.now;
+        let timeout = cx.settings.gateway_timeout;
+        let is_blocking = self.is_blocked();
         // After slots have moved, the part may have another node than the one that is out.
         let is_current = self.attempt_version == self.layout.slots_version;
         let is_too_old = |node| {

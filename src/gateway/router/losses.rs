@@ -30,7 +30,8 @@ impl<T: Default> Router<T> {
     /// Removes the link at this index, and decides what happens to its parts.
     #[cold]
     pub fn fail(&mut self, at: usize, failure: &LinkFailure, now: Millis) {
-        let (node, created) = (self.links[at].node, self.links[at].created);
+        let node = self.links[at].node;
+        let created = self.links[at].created;
         match failure {
             LinkFailure::Ended => self.close(Closure::Ordinary),
             LinkFailure::Unreachable(_) => {

@@ -241,7 +241,8 @@ impl<T: Default> Router<T> {
                 .collect()
         };
         let mut planner = Planner { cx, layout, nodes_with, modes, round, latest: None };
-        let (mut bytes, mut last) = (0, Planned::Added);
+        let mut bytes = 0;
+        let mut last = Planned::Added;
         while self.planned < batch.len() && bytes < ROUND_BYTES_MAX && !planner.round.is_full() {
             last = planner.plan(batch.request(parser.input(), self.planned), self.planned);
             if last != Planned::Added {

@@ -17,7 +17,8 @@ impl<T: Default> Router<T> {
     /// # Errors
     /// If the link is unusable. The driver must then report [`super::LinkFailure::Ended`].
     pub fn receive(&mut self, at: usize, bytes: &[u8], now: Millis) -> Result<(), Malformed> {
-        let (mut framer, mut scratch) = (std::mem::take(&mut self.links[at].framer), Vec::new());
+        let mut framer = std::mem::take(&mut self.links[at].framer);
+        let mut scratch = Vec::new();
         self.partial_bytes -= framer.buffered();
         framer.feed(bytes, |frame| {
             match self.links[at].interpret(frame, &mut scratch)? {
@@ -35,7 +36,8 @@ impl<T: Default> Router<T> {
 
     #[inline]
     fn on_reply(&mut self, at: usize, index: usize, reply: &[u8]) {
-        let (link, part) = (&mut self.links[at], &self.round.parts[index]);
+        let link = &mut self.links[at];
+        let part = &self.round.parts[index];
         link.answered = link.answered.max(Some(part.request));
         link.remote.has_written |= part.traits.may_write;
         if reply.starts_with(b"-NOACK") {
@@ -52,7 +54,8 @@ impl<T: Default> Router<T> {
             Some(Kind::WatchedExec) => link.watches = false,
             Some(Kind::Subscribe | Kind::Unsubscribe) => self.successes += 1,
             Some(Kind::Tracking(mode)) => {
-                (link.remote.tracks, self.modes.tracking) = (mode != Tracking::Off, mode);
+                link.remote.tracks = mode != Tracking::Off;
+                self.modes.tracking = mode;
                 self.successes += 1;
             }
             _ => {}
@@ -99,10 +102,13 @@ impl<T: Default> Router<T> {
         if self.discards_replies() {
             return;
         }
-        let (link, is_resp2) = (&mut self.links[at], self.out.proto() == Proto::Resp2);
+        let link = &mut self.links[at];
+        let is_resp2 = self.out.proto() == Proto::Resp2;
         let push = pushes::read(frame, &mut link.remote, self.layout.is_first(link.node));
-        let (after, kind) = (link.answered, self.round.kind);
-        let (mut body, mut count) = (&frame[1..], String::new());
+        let after = link.answered;
+        let kind = self.round.kind;
+        let mut body = &frame[1..];
+        let mut count = String::new();
         match push {
             Push::Duplicate => return,
             Push::Tracking if is_resp2 => return,

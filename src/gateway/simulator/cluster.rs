@@ -69,7 +69,8 @@ impl Cluster {
             mark: Mark::None,
         };
         let nodes = (0..NODES).map(node).collect();
-        let (primaries, owners) = ([0, 2, 4], [0, 0, 1, 1, 2, 2]);
+        let primaries = [0, 2, 4];
+        let owners = [0, 0, 1, 1, 2, 2];
         Cluster { nodes, primaries, owners, migration: None, paused: None, version: 0 }
     }
 
@@ -120,7 +121,9 @@ impl Cluster {
 
     /// Makes a change that must only delay requests.
     pub fn change(&mut self, rng: &mut Rng) {
-        let (tag, shard, node) = (rng.index(TAGS.len()), rng.index(SHARDS), rng.index(NODES));
+        let tag = rng.index(TAGS.len());
+        let shard = rng.index(SHARDS);
+        let node = rng.index(NODES);
         let has_other_tag = self.owners.iter().filter(|&&it| it == self.owners[tag]).count() > 1;
         let may_move = self.migration.is_none() && self.owners[tag] != shard && has_other_tag;
         match rng.below(8) {

@@ -47,7 +47,8 @@ impl Gateway {
         env: &Environment,
     ) -> Self {
         let layout = Rc::new(Layout::new(Arc::new(env.cluster.view(template, node)), None));
-        let (outages, trunks) = (Rc::default(), BTreeMap::new());
+        let outages = Rc::default();
+        let trunks = BTreeMap::new();
         Gateway { node, server, layout, version: env.cluster.version, outages, trunks }
     }
 

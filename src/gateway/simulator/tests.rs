@@ -10,7 +10,9 @@ fn fixture() -> Fixture {
 
 /// Runs each seed, and adds up what has happened.
 fn run(seeds: std::ops::Range<u64>, has_failures: bool) -> Tally {
-    let (fixture, mut tally, mut failed) = (fixture(), Tally::default(), Vec::new());
+    let fixture = fixture();
+    let mut tally = Tally::default();
+    let mut failed = Vec::new();
     let replayed = std::env::var("REDPOLL_SIM_SEED").ok().and_then(|it| it.parse::<u64>().ok());
     for seed in replayed.map_or(seeds, |seed| seed..seed + 1) {
         let world = World::new(&fixture, seed, has_failures, None);

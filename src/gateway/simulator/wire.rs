@@ -73,7 +73,8 @@ impl Wire {
 
     /// Moves some bytes, and runs some requests. Returns whether anything has happened.
     pub fn step(&mut self, env: &mut Environment) -> bool {
-        let (health, mut has_progressed) = (env.cluster.nodes[self.node].health, false);
+        let health = env.cluster.nodes[self.node].health;
+        let mut has_progressed = false;
         if health == Health::Dead && !self.is_unused() {
             self.cut();
             self.sessions.clear();

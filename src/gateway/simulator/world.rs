@@ -90,7 +90,8 @@ pub struct World<'a> {
 impl<'a> World<'a> {
     pub fn new(fixture: &'a Fixture, seed: u64, has_failures: bool, flaw: Option<Flaw>) -> Self {
         let mut rng = Rng::from_seed(seed);
-        let (nodes, has_old_nodes) = ([(); GATEWAYS].map(|()| rng.index(NODES)), rng.chance(0.2));
+        let nodes = [(); GATEWAYS].map(|()| rng.index(NODES));
+        let has_old_nodes = rng.chance(0.2);
         let mut checker = Checker::default();
         checker.allowed_errors.extend(["LOADING", "NOACK"].iter().filter(|_| has_failures));
         checker.allowed_errors.extend(has_old_nodes.then_some("NOSCRIPT"));
@@ -100,7 +101,8 @@ impl<'a> World<'a> {
             ..Settings::default()
         };
         let cluster = Cluster::new(&nodes, has_old_nodes, &mut rng);
-        let (wires, now) = (Vec::new(), Millis(1_000_000));
+        let wires = Vec::new();
+        let now = Millis(1_000_000);
         let env = Environment { cluster, wires, checker, settings, flaw, rng, now };
         let gateway = |(node, server): (usize, &Arc<Server>)| {
             server.scripts.flush();
@@ -172,7 +174,8 @@ impl<'a> World<'a> {
 
     /// Gives each actor a turn with this probability. Returns whether any has made progress.
     fn step(&mut self, probability: f64) -> bool {
-        let (env, mut has_progressed) = (&mut self.env, false);
+        let env = &mut self.env;
+        let mut has_progressed = false;
         for gateway in &mut self.gateways {
             let gets_view = env.rng.chance(probability.powi(7));
             gateway.tick(gets_view.then_some(self.template), env);

@@ -27,7 +27,8 @@ proptest! {
         step in 1..60usize,
     ) {
         let bytes: Vec<u8> = sent.iter().flat_map(|it| frame(it.kind, it.link, it.len)).collect();
-        let (mut decoder, mut again) = (Decoder::default(), Vec::new());
+        let mut decoder = Decoder::default();
+        let mut again = Vec::new();
         for chunk in bytes.chunks(step) {
             let copy = |header: Header, payload: &[u8]| {
                 header.encode(&mut again);
@@ -90,7 +91,8 @@ fn each_violation_is_reported() {
 
 /// Both ends of a trunk with this many links.
 fn pair(links: usize) -> (Trunk, Trunk, Vec<LinkId>) {
-    let (mut gateway, mut node) = (Trunk::new(Side::Gateway), Trunk::new(Side::Node));
+    let mut gateway = Trunk::new(Side::Gateway);
+    let mut node = Trunk::new(Side::Node);
     let ids = (0..links).map(|_| gateway.open(b"login")).collect();
     pass(&mut gateway, &mut node);
     assert_eq!(node.take_opened().len(), links);
@@ -104,7 +106,8 @@ fn pass(from: &mut Trunk, to: &mut Trunk) {
 
 /// Writes until the link must wait, and returns the number of bytes.
 fn fill(trunk: &mut Trunk, id: LinkId) -> usize {
-    let (bytes, mut count) = (vec![0; PAYLOAD_MAX + 1], 0);
+    let bytes = vec![0; PAYLOAD_MAX + 1];
+    let mut count = 0;
     while let Poll::Ready(Ok(len)) = trunk.write(id, &[IoSlice::new(&bytes)], Waker::noop()) {
         count += len;
     }

@@ -20,8 +20,11 @@ impl LockedSlots<'_> {
     /// Outside exclusive mode.
     pub fn flush(&mut self, db: u8) -> usize {
         assert!(self.is_exclusive(), "the exclusive keyspace lock is required");
-        let (keyspace, mut garbage) = (self.keyspace, std::mem::take(&mut self.garbage));
-        let (mut keys, mut freed, mut from) = (0, 0, 0);
+        let keyspace = self.keyspace;
+        let mut garbage = std::mem::take(&mut self.garbage);
+        let mut keys = 0;
+        let mut freed = 0;
+        let mut from = 0;
         let occupied = keyspace.allocated(db).map_or(0, |database| database.slot_count(false));
         garbage.reserve(occupied);
         let mut empty = |place: Place, store: &mut SlotStore| {
@@ -78,7 +81,9 @@ fn empty_slots(
     slots.iter().for_each(|slot| database.cells.prefetch_any(*slot));
     let places = slots.iter().map(|&slot| Place { db, slot });
     let mut stores: Vec<_> = places.map(|place| (place, keyspace.slot(place).lock())).collect();
-    let (mut keys, mut expires, mut bytes) = (0, 0, 0);
+    let mut keys = 0;
+    let mut expires = 0;
+    let mut bytes = 0;
     for (place, store) in &mut stores {
         let subexpiry = store.subexpiry();
         keys += store.len() as i64;

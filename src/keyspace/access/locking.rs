@@ -328,7 +328,8 @@ impl<'k> LockedSlots<'k> {
     #[inline(always)]
     pub(super) fn add_guard(&mut self, place: Place, store: MutexGuard<'k, SlotStore>) -> u32 {
         let lock = self.guards.len() as u32;
-        let (keys, expires) = (store.len() as u32, store.expires() as u32);
+        let keys = store.len() as u32;
+        let expires = store.expires() as u32;
         if self.metered {
             self.grown -= store.bytes() as i64;
         }
@@ -450,11 +451,15 @@ impl<'k> LockedSlots<'k> {
     /// Like [`LockedSlots::release`], but in place. All keys must be bound again afterwards.
     pub fn unlock(&mut self) -> Counters {
         self.usage.unlocking(&self.guards, self.keyspace);
-        let (mut db, mut keys, mut expires) = (self.db, 0, 0);
+        let mut db = self.db;
+        let mut keys = 0;
+        let mut expires = 0;
         for guard in self.guards.drain(..) {
             if guard.place.db != db {
                 self.keyspace.count(db, keys, expires);
-                (db, keys, expires) = (guard.place.db, 0, 0);
+                db = guard.place.db;
+                keys = 0;
+                expires = 0;
             }
             let before = (guard.keys as usize, guard.expires as usize, guard.subexpiry);
             let after = (guard.store.len(), guard.store.expires());

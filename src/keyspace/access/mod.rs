@@ -377,7 +377,8 @@ impl LockedSlots<'_> {
         {
             self.discard(key, hidden);
         }
-        let (place, is_first) = (self.place(key), self.store(key).is_empty());
+        let place = self.place(key);
+        let is_first = self.store(key).is_empty();
         self.usage.admit(place, key.hash, &mut entry, is_first);
         let hasher = self.keyspace.hasher();
         self.change(key).insert(key.hash, entry, hasher);

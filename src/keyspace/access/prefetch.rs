@@ -52,7 +52,8 @@ impl LockedSlots<'_> {
             }
             hashes.push(hash);
         }
-        let (mut step, mut more) = (0, true);
+        let mut step = 0;
+        let mut more = true;
         while more {
             more = false;
             let mut end = hashes.len();

@@ -13,7 +13,8 @@ impl LockedSlots<'_> {
     /// the key.
     #[cold]
     pub(super) fn expire_elements(&mut self, key: &Key<'_>, spot: Spot) -> bool {
-        let (now, entry) = (self.now, self.store(key).at(key.hash, spot));
+        let now = self.now;
+        let entry = self.store(key).at(key.hash, spot);
         match self.expiry {
             Expiry::Delete if entry.next_element_expiry().is_over(now) => {}
             // The primary's commands apply to all fields, so the hidden ones are shown again.

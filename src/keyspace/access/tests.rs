@@ -129,7 +129,8 @@ fn a_replica_writes_over_a_key_it_hides() {
 
 #[test]
 fn collections_are_typed_and_their_bytes_are_counted() {
-    let (keyspace, limits) = (keyspace(), limits());
+    let keyspace = keyspace();
+    let limits = limits();
     with_key(&keyspace, NOW, |locked, key| {
         assert!(matches!(locked.get_mut::<Hash>(key), Ok(None)));
         for field in 0..1000u32 {
@@ -194,7 +195,9 @@ fn a_sweep_deletes_what_has_expired_and_then_has_nothing_to_do() {
         _ => Lifetime::Until(NOW + Millis(5000)),
     });
     assert_eq!(keyspace.counts(0), (3000, 2000));
-    let (sweeper, mut garbage, mut names) = (Sweeper::default(), Vec::new(), BTreeSet::new());
+    let sweeper = Sweeper::default();
+    let mut garbage = Vec::new();
+    let mut names = BTreeSet::new();
     let mut removed = 0;
     loop {
         let swept = sweeper.run(&keyspace, NOW + Millis(6), 100, &mut garbage, |place, removed| {
@@ -259,7 +262,8 @@ enum Value {
 type Model = BTreeMap<usize, (Value, Option<Millis>)>;
 
 fn apply(locked: &mut LockedSlots<'_>, keys: &[Key<'_>], model: &mut Model, at: usize, op: Op) {
-    let (key, now) = (&keys[at], locked.now);
+    let key = &keys[at];
+    let now = locked.now;
     match op {
         Op::Set(text, span) => {
             let until = span.map(|span| now + Millis(span + 1));
@@ -327,7 +331,9 @@ proptest! {
     fn held_agrees_with_a_sorted_map(
         ops in prop::collection::vec((0..NAMES.len(), op()), 0..80)
     ) {
-        let (keyspace, mut model, mut now) = (keyspace(), Model::new(), NOW);
+        let keyspace = keyspace();
+        let mut model = Model::new();
+        let mut now = NOW;
         for (at, op) in ops {
             if let Op::Wait(span) = op {
                 now = now + Millis(span);
@@ -366,7 +372,9 @@ fn batches_over_the_same_slots_neither_deadlock_nor_interleave() {
     let exclusive = AtomicUsize::new(0);
     std::thread::scope(|scope| {
         for thread in 0..4 {
-            let (keyspace, names, exclusive) = (&keyspace, &names, &exclusive);
+            let keyspace = &keyspace;
+            let names = &names;
+            let exclusive = &exclusive;
             scope.spawn(move || {
                 let mut rng = Rng::from_seed(thread as u64);
                 for _ in 0..500 {
@@ -402,7 +410,8 @@ fn batches_over_the_same_slots_neither_deadlock_nor_interleave() {
 /// Active expiry removes fields without any lookup, and the hash with its last field.
 #[test]
 fn a_sweep_removes_expired_fields() {
-    let (keyspace, limits) = (keyspace(), limits());
+    let keyspace = keyspace();
+    let limits = limits();
     for number in 0..50 {
         let name = number.to_string();
         let mut keys = keys(&keyspace, &[name.as_bytes()]);
@@ -415,9 +424,11 @@ fn a_sweep_removes_expired_fields() {
         drop(hash);
         locked.slot(&keys[0]).check(keyspace.hasher());
     }
-    let (sweeper, mut garbage) = (Sweeper::default(), Vec::new());
+    let sweeper = Sweeper::default();
+    let mut garbage = Vec::new();
     let mut round = |now: Millis| {
-        let (mut fields, mut keys) = (0, 0);
+        let mut fields = 0;
+        let mut keys = 0;
         while !sweeper
             .run(&keyspace, now, 100, &mut garbage, |_, removed| match removed {
                 Removed::Key(_) => panic!("no key expires"),
@@ -438,7 +449,8 @@ fn a_sweep_removes_expired_fields() {
 
 #[test]
 fn fields_that_expire_later_are_swept_later() {
-    let (keyspace, limits) = (keyspace(), limits());
+    let keyspace = keyspace();
+    let limits = limits();
     let mut keys = keys(&keyspace, &[b"{tag}hash", b"{tag}string"]);
     let mut locked = LockedSlots::lock(&keyspace, 0, &mut keys, NOW);
     let mut hash = locked.get_or_create::<Hash>(&keys[0]).expect("a hash");
@@ -447,7 +459,8 @@ fn fields_that_expire_later_are_swept_later() {
     drop(hash);
     locked.set_string(&keys[1], NewStr::Bytes(b"v"), Lifetime::Until(NOW + Millis(5)));
     locked.release();
-    let (sweeper, mut garbage) = (Sweeper::default(), Vec::new());
+    let sweeper = Sweeper::default();
+    let mut garbage = Vec::new();
     // The first pass visits the slot for the string, and must remember the field's expiry.
     for (after, left) in [(6, 1), (50, 1), (51, 0)] {
         let now = NOW + Millis(after);
@@ -470,7 +483,8 @@ fn the_sweep_locks_no_slot_before_its_time_and_forgets_none() {
         |name: &String| Slot::of(name.as_bytes()).index() + 1 == Slot::of(b"goes").index();
     let neighbour = (0_u32..).map(|number| number.to_string()).find(is_neighbour);
     put(0, neighbour.expect("every slot has a key").as_bytes(), Lifetime::Forever);
-    let (sweeper, mut garbage) = (Sweeper::default(), Vec::new());
+    let sweeper = Sweeper::default();
+    let mut garbage = Vec::new();
     let mut run = |after, visits| {
         sweeper.run(&keyspace, NOW + Millis(after), visits, &mut garbage, |_, _| ())
     };
@@ -488,7 +502,8 @@ fn the_sweep_locks_no_slot_before_its_time_and_forgets_none() {
 
 #[test]
 fn a_lookup_removes_expired_fields_on_a_primary_only() {
-    let (keyspace, limits) = (keyspace(), limits());
+    let keyspace = keyspace();
+    let limits = limits();
     with_key(&keyspace, NOW, |locked, key| {
         let mut hash = locked.get_or_create::<Hash>(key).expect("a hash");
         hash.insert(b"a", b"1", &limits);
@@ -519,7 +534,8 @@ fn a_lookup_removes_expired_fields_on_a_primary_only() {
 fn many_fields_that_expire_together_are_removed_in_steps() {
     const MANY: usize = 5000;
     for live in [0, 1] {
-        let (keyspace, limits) = (keyspace(), limits());
+        let keyspace = keyspace();
+        let limits = limits();
         with_key(&keyspace, NOW, |locked, key| {
             let mut hash = locked.get_or_create::<Hash>(key).expect("a hash");
             for number in 0..MANY + live {
@@ -541,7 +557,9 @@ fn many_fields_that_expire_together_are_removed_in_steps() {
             len
         });
         assert_eq!(len, (live > 0).then_some(live));
-        let (sweeper, mut garbage, mut gone) = (Sweeper::default(), Vec::new(), 0);
+        let sweeper = Sweeper::default();
+        let mut garbage = Vec::new();
+        let mut gone = 0;
         loop {
             let on_removed = |_, removed: Removed<'_>| {
                 let Removed::Elements { elements, .. } = removed else { panic!("{removed:?}") };
@@ -561,7 +579,8 @@ fn many_fields_that_expire_together_are_removed_in_steps() {
 /// The primary's commands apply to all fields whose deletion it has not propagated.
 #[test]
 fn hidden_fields_are_visible_to_commands_from_the_primary() {
-    let (keyspace, limits) = (keyspace(), limits());
+    let keyspace = keyspace();
+    let limits = limits();
     let many: Vec<String> = (0..600).map(|number| number.to_string()).collect();
     with_key(&keyspace, NOW, |locked, key| {
         let mut hash = locked.get_or_create::<Hash>(key).expect("a hash");

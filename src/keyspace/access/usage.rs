@@ -44,7 +44,8 @@ impl Usage {
 
     #[inline]
     pub(super) fn set_time(&mut self, now: Millis) {
-        (self.clock, self.draws) = (self.clock.at(now), now.0);
+        self.clock = self.clock.at(now);
+        self.draws = now.0;
         if let Some(recorder) = &mut self.recorder {
             recorder.set_time(now);
         }
@@ -58,7 +59,8 @@ impl Usage {
         match keyspace.lru_mode() {
             LruMode::Uses => {
                 self.clock = Clock::new(now, LruMode::Uses);
-                (self.queues, self.recorder) = (Some(keyspace.queues()), None);
+                self.queues = Some(keyspace.queues());
+                self.recorder = None;
             }
             LruMode::Adaptive if self.recorder.is_none() => {
                 self.recorder = Recorder::new(keyspace.adaptive().state(), now);
@@ -121,7 +123,8 @@ impl LockedSlots<'_> {
     /// The access frequency that OBJECT FREQ reports for a key with the metadata `lru`.
     #[must_use]
     pub fn frequency(&self, key: &Key<'_>, lru: u32) -> u8 {
-        let (clock, id) = (self.clock(), KeyId { db: self.db(), hash: key.hash });
+        let clock = self.clock();
+        let id = KeyId { db: self.db(), hash: key.hash };
         match clock.recording() {
             LruMode::Adaptive => clock.frequency(lru) + self.keyspace().hottest.bonus(id),
             _ => clock.frequency(lru),

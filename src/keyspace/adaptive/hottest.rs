@@ -83,9 +83,11 @@ mod tests {
 
     #[test]
     fn keys_rank_by_their_uses_and_fade_without_them() {
-        let (table, mut rng) = (Hottest::default(), Rng::from_seed(1));
+        let table = Hottest::default();
+        let mut rng = Rng::from_seed(1);
         let mut key = || KeyId { db: 0, hash: rng.next_u64() };
-        let (hot, warm) = (key(), key());
+        let hot = key();
+        let warm = key();
         for round in 0..100_000 {
             let used = [hot, if round % 10 == 0 { warm } else { key() }, key(), key()];
             used.into_iter().filter(|_| is_sampled()).for_each(|key| table.record(key));

@@ -57,9 +57,11 @@ impl Learner {
     }
 
     fn census(&mut self, state: &Adaptive, mut draw: Draw<'_>, keys: u64) {
-        let (tick, wanted) = (state.ranking.tick(), (keys / CENSUS_PART + 1).min(CENSUS_MAX));
+        let tick = state.ranking.tick();
+        let wanted = (keys / CENSUS_PART + 1).min(CENSUS_MAX);
         state.ghosts.load().census(tick, |stamp, count| self.model.expose(stamp, tick, count));
-        let (mut stamps, mut bytes) = (Vec::with_capacity(2 * wanted as usize), 0);
+        let mut stamps = Vec::with_capacity(2 * wanted as usize);
+        let mut bytes = 0;
         self.sampler.census(&mut draw, wanted as usize, &mut |_, entry| {
             stamps.push(state.ranking.stamp(entry.lru()));
             bytes += entry.total_bytes() + KEY_OVERHEAD;

@@ -92,7 +92,8 @@ impl Adaptive {
     }
 
     fn fit_ghosts(&self) {
-        let (keys, limit) = (self.ticker.keys.load(Relaxed), self.ticker.limit.load(Relaxed));
+        let keys = self.ticker.keys.load(Relaxed);
+        let limit = self.ticker.limit.load(Relaxed);
         if let Some(ghosts) = self.ghosts.load().refitted(keys, limit) {
             self.ghosts.store(Arc::new(ghosts));
         }

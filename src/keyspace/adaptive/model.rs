@@ -78,7 +78,8 @@ impl Model {
     /// level, and those of a level are the prior of its classes. Without observations the rate is
     /// inversely proportional to the age, which gives LRU weighted by size.
     pub(super) fn densities(&self, mut each: impl FnMut(usize, Curve)) {
-        let (all, mut prior) = (self.sum(0..CLASSES), PRIOR_RATE);
+        let all = self.sum(0..CLASSES);
+        let mut prior = PRIOR_RATE;
         let overall: Curve = std::array::from_fn(|band| {
             let rate = all[band].rate(prior);
             prior = rate * band_start(band) / band_start(band + 1);
@@ -116,7 +117,8 @@ fn recency_bonus(reused: f32) -> Curve {
 /// The rates of a subset of the keys. Each prior is the superset's rate, times the ratio of the
 /// subset's actual to its predicted hits in the younger bands.
 fn rates(observed: &[Observed; BANDS], superset: &Curve) -> Curve {
-    let (mut actual, mut predicted) = (0.0, 0.0);
+    let mut actual = 0.0;
+    let mut predicted = 0.0;
     std::array::from_fn(|band| {
         let ratio = (actual + PRIOR_HITS) / (predicted + PRIOR_HITS);
         actual = actual * NEIGHBOR_WEIGHT + observed[band].hits;
@@ -134,12 +136,15 @@ fn densities(rates: &Curve) -> Curve {
     let mut best = [(0.0, 0.0, 0); BANDS];
     for (band, rate) in rates.iter().enumerate().rev() {
         let mut hit = -(rate * (band_start(band) - band_start(band + 1))).exp_m1();
-        let (mut ticks, mut end) = (hit / rate, band + 1);
+        let mut ticks = hit / rate;
+        let mut end = band + 1;
         while let Some(&(later_hit, later_ticks, later_end)) = best.get(end)
             && later_hit * ticks > hit * later_ticks
         {
             let unused = 1.0 - hit;
-            (hit, ticks, end) = (hit + unused * later_hit, ticks + unused * later_ticks, later_end);
+            hit = hit + unused * later_hit;
+            ticks = ticks + unused * later_ticks;
+            end = later_end;
         }
         best[band] = (hit, ticks, end);
     }

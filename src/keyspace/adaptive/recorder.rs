@@ -80,7 +80,8 @@ impl Recorder {
         now: Millis,
     ) -> Option<Recorder> {
         state.as_ref()?.start(now);
-        let (reads, changed) = ([0; 2], Vec::new());
+        let reads = [0; 2];
+        let changed = Vec::new();
         Some(Recorder { state, ghosts: None, now, accesses: 0, inserted: 0, reads, changed })
     }
 
@@ -114,7 +115,8 @@ impl Recorder {
         self.accesses += 1;
         self.reads[0] += u64::from(how == Use::Read);
         let state = self.state();
-        let (old, tick) = (state.ranking.stamp(entry.lru()), state.ranking.tick());
+        let old = state.ranking.stamp(entry.lru());
+        let tick = state.ranking.tick();
         if old.age(tick) == 0 {
             return entry.lru();
         }
@@ -176,7 +178,8 @@ impl Recorder {
 
     /// Adds the batch's counts to those of its thread. `grown` is its slots' growth in bytes.
     pub(in crate::keyspace) fn report_counts(&mut self, grown: i64) {
-        let (counts, ticker) = (self.state().own_counts(), &self.state().ticker);
+        let counts = self.state().own_counts();
+        let ticker = &self.state().ticker;
         counts.reads.iter().zip(self.reads).for_each(|(sum, more)| _ = add(sum, more));
         counts.is_inserting.store(self.inserted > 0, Relaxed);
         let accesses = add(&counts.unreported[0], self.accesses);
@@ -187,6 +190,8 @@ impl Recorder {
             counts.unreported.iter().for_each(|count| count.store(0, Relaxed));
             ticker.add(accesses, bytes);
         }
-        (self.accesses, self.inserted, self.reads) = (0, 0, [0; 2]);
+        self.accesses = 0;
+        self.inserted = 0;
+        self.reads = [0; 2];
     }
 }

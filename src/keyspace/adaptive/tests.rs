@@ -22,7 +22,8 @@ struct Cache {
 impl Cache {
     /// A cache with room for about `keys` ordinary keys.
     fn new(keys: u64) -> Cache {
-        let (mut rng, limit) = (Rng::from_seed(1), keys * 4110);
+        let mut rng = Rng::from_seed(1);
+        let limit = keys * 4110;
         let keyspace = Keyspace::new(2, KeyHasher::seeded(&mut rng), 1);
         keyspace.accounting().set_on(true);
         keyspace.set_lru_mode(LruMode::Adaptive);
@@ -96,7 +97,8 @@ fn scores_without_observations_grow_with_age_and_size() {
 
 #[test]
 fn extreme_observations_give_valid_densities() {
-    let (mut rng, mut model) = (Rng::from_seed(1), Model::default());
+    let mut rng = Rng::from_seed(1);
+    let mut model = Model::default();
     for _ in 0..50 {
         model.add_hits(rng.index(64), rng.index(BANDS), u32::MAX);
         model.expose(Stamp::of(rng.next_u64() as u32), 0, 1e15);
@@ -122,8 +124,8 @@ fn tick_needs_accesses_and_insertions_or_many_of_either() {
 
 #[test]
 fn ghosts_are_allocated_gradually_and_follow_the_limit() {
-    let (ghosts, mut rng) =
-        (Ghosts::default().refitted(1 << 20, 4 << 20).unwrap(), Rng::from_seed(1));
+    let ghosts = Ghosts::default().refitted(1 << 20, 4 << 20).unwrap();
+    let mut rng = Rng::from_seed(1);
     let stamp = Stamp::new(7, 3, 500);
     let mut evict = |keys| (0..keys).for_each(|_| ghosts.insert(rng.next_u64(), stamp));
     evict(500);
@@ -174,7 +176,8 @@ fn expired_keys_are_evicted_before_older_ones() {
 
 #[test]
 fn large_hot_key_stays_among_small_hot_keys() {
-    let (mut cache, mut misses) = (Cache::new(100), 0);
+    let mut cache = Cache::new(100);
+    let mut misses = 0;
     for round in 0..300 {
         misses += usize::from(!cache.get(u64::MAX, 150_000) && round >= 100);
         for _ in 0..100 {
@@ -187,7 +190,8 @@ fn large_hot_key_stays_among_small_hot_keys() {
 
 #[test]
 fn large_key_that_is_read_eight_times_as_often_as_the_others_stays() {
-    let (mut cache, mut misses) = (Cache::new(1000), 0);
+    let mut cache = Cache::new(1000);
+    let mut misses = 0;
     for round in 0..200 {
         misses += usize::from(!cache.get(u64::MAX, 64 * VALUE) && round >= 100);
         cache.read_uniformly(1600, 200);

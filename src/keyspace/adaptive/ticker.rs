@@ -33,8 +33,10 @@ impl Ticker {
     pub(super) fn add(&self, accesses: u64, bytes: u64) {
         let add = |sum: &AtomicU64, more| sum.fetch_add(more, Relaxed).saturating_add(more);
         let sums = &*self.progress;
-        let (accesses, bytes) = (add(&sums.0, accesses), add(&sums.1, bytes));
-        let (keys, limit) = (self.keys.load(Relaxed), self.limit.load(Relaxed));
+        let accesses = add(&sums.0, accesses);
+        let bytes = add(&sums.1, bytes);
+        let keys = self.keys.load(Relaxed);
+        let limit = self.limit.load(Relaxed);
         if (accesses >= keys / KEYS_PER_ACCESS && bytes >= limit / LIMIT_PARTS)
             || accesses >= keys.max(ACCESSES_ALONE_MIN)
             || bytes >= limit / LIMIT_PARTS_ALONE

@@ -170,7 +170,8 @@ impl Sparse {
     /// The cell with this index, or `None` for [`END`].
     #[inline]
     fn cell(&self, index: u16) -> Option<Pooled<'_>> {
-        let (chunk, at) = (usize::from(index) / CHUNK_CELLS, usize::from(index) % CHUNK_CELLS);
+        let chunk = usize::from(index) / CHUNK_CELLS;
+        let at = usize::from(index) % CHUNK_CELLS;
         let chunk = self.chunks.get(chunk)?.get()?;
         Some(Pooled { index, header: &chunk.headers[at], store: &chunk.cells[at].0 })
     }
@@ -319,7 +320,9 @@ impl Sparse {
             listed.push_back(cell.index);
             tries -= 1;
             let (Some(mut store), Some(old)) = (store, cell.header.slot()) else { continue };
-            let (state, from, to) = (&cell.header.state, unpinned(old), unpinned(slot));
+            let state = &cell.header.state;
+            let from = unpinned(old);
+            let to = unpinned(slot);
             if state.compare_exchange(from, to, Ordering::AcqRel, Ordering::Relaxed).is_ok() {
                 self.unlink(cell, old);
                 self.link(cell, slot);

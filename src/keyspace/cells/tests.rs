@@ -59,7 +59,8 @@ fn sum(keyspace: &Keyspace, names: &[String]) -> i64 {
 
 #[test]
 fn missing_and_deleted_keys_do_not_grow_the_pool() {
-    let (keyspace, names) = (keyspace(), names(2000));
+    let keyspace = keyspace();
+    let names = names(2000);
     add_each(&keyspace, &names[..10], 1);
     assert_eq!(sum(&keyspace, &names), 10);
     for window in names.windows(11) {
@@ -72,7 +73,8 @@ fn missing_and_deleted_keys_do_not_grow_the_pool() {
 
 #[test]
 fn slots_move_to_the_array_when_the_pool_is_full() {
-    let (keyspace, names) = (keyspace(), names(CELLS_MAX + 1));
+    let keyspace = keyspace();
+    let names = names(CELLS_MAX + 1);
     add_each(&keyspace, &names[1..], 1);
     assert_eq!(cells(&keyspace).count(), CELLS_MAX);
     add_each(&keyspace, &names[..1], 1);
@@ -82,7 +84,8 @@ fn slots_move_to_the_array_when_the_pool_is_full() {
 
 #[test]
 fn locked_slot_moves_after_it_is_unlocked() {
-    let (keyspace, names) = (keyspace(), names(CELLS_MAX + 10));
+    let keyspace = keyspace();
+    let names = names(CELLS_MAX + 10);
     batch((&keyspace, 1), &names[..1], |locked, keys| {
         add_each(&keyspace, &names[1..], 1);
         assert!(cells(&keyspace).dense().is_none());
@@ -96,7 +99,8 @@ fn locked_slot_moves_after_it_is_unlocked() {
 
 #[test]
 fn array_is_freed_when_few_slots_have_keys() {
-    let (keyspace, names) = (keyspace(), names(CELLS_MAX + 1));
+    let keyspace = keyspace();
+    let names = names(CELLS_MAX + 1);
     add_each(&keyspace, &names, 1);
     add_each(&keyspace, &names[OCCUPIED_MIN + 1..], -1);
     Shrinker::default().tick(&keyspace);
@@ -120,7 +124,8 @@ fn read_often(keyspace: &Keyspace, names: &[String], samples: u32) {
 
 #[test]
 fn busy_database_has_the_array_until_it_is_idle() {
-    let (keyspace, names) = (keyspace(), names(activity::OCCUPIED_MIN));
+    let keyspace = keyspace();
+    let names = names(activity::OCCUPIED_MIN);
     let has_array_after_tick = || {
         Shrinker::default().tick(&keyspace);
         cells(&keyspace).dense().is_some()
@@ -173,8 +178,10 @@ fn locked_empty_slot_is_in_use() {
 /// the array and freed. Two cells for one slot, or a lost cell, would change the sum.
 #[test]
 fn transfers_are_atomic_while_cells_change() {
-    let (keyspace, names) = (keyspace(), names(CELLS_MAX + 50));
-    let (keyspace, names) = (&keyspace, &names);
+    let keyspace = keyspace();
+    let names = names(CELLS_MAX + 50);
+    let keyspace = &keyspace;
+    let names = &names;
     std::thread::scope(|scope| {
         for lane in 0..3 {
             scope.spawn(move || {

@@ -123,7 +123,8 @@ impl Dictionary {
 
     fn new(mut content: Vec<u8>, kind: sys::ZSTD_dictContentType_e) -> Option<Dictionary> {
         content.shrink_to_fit();
-        let (start, len) = (content.as_ptr().cast(), content.len());
+        let start = content.as_ptr().cast();
+        let len = content.len();
         // SAFETY: the memory has the size that zstd asks for. `content` never changes again, and
         // lives as long as the tables.
         let tables = unsafe {
@@ -173,8 +174,10 @@ unsafe impl Sync for Encoder {}
 
 impl Encoder {
     pub(super) fn new(dictionary: Dictionary) -> Option<Encoder> {
-        let (start, len) = (dictionary.content.as_ptr().cast(), dictionary.content.len());
-        let (by_ref, kind) = (ZSTD_dlm_byRef, dictionary.kind);
+        let start = dictionary.content.as_ptr().cast();
+        let len = dictionary.content.len();
+        let by_ref = ZSTD_dlm_byRef;
+        let kind = dictionary.kind;
         // SAFETY: as in `Dictionary::new`; the encoder keeps the dictionary alive.
         let tables = unsafe {
             let size = sys::ZSTD_estimateCDictSize_advanced(len, PARAMETERS, by_ref);
@@ -196,7 +199,8 @@ impl Encoder {
         out.reserve(text.len() + 64);
         COMPRESSING
             .with_borrow_mut(|context| {
-                let (context, room) = (context.object.as_ptr(), out.spare_capacity_mut());
+                let context = context.object.as_ptr();
+                let room = out.spare_capacity_mut();
                 // SAFETY: as in `Dictionary::decompress`.
                 unsafe {
                     length(sys::ZSTD_compressBegin_usingCDict(

@@ -11,7 +11,8 @@ use crate::resp::Value;
 
 /// A text of `len` bytes. Texts of one `kind` share their words, and differ in their numbers.
 fn text(kind: u64, len: usize, rng: &mut Rng) -> Vec<u8> {
-    let (mut words, mut text) = (Rng::from_seed(kind), Vec::new());
+    let mut words = Rng::from_seed(kind);
+    let mut text = Vec::new();
     while text.len() < len {
         text.extend((0..24).map(|_| b'a' + words.below(26) as u8));
         text.extend(format!("={};", rng.below(1000)).bytes());
@@ -57,7 +58,8 @@ fn read(entry: &Entry) -> Vec<u8> {
 
 #[test]
 fn only_eligible_values_that_shrink_are_compressed() {
-    let (compressor, mut rng) = (Compressor::default(), Rng::from_seed(1));
+    let compressor = Compressor::default();
+    let mut rng = Rng::from_seed(1);
     assert!(!is_compressed(&entry(&compressor, &text(1, 500, &mut rng))));
     teach(&compressor, 1);
     for (value, expected) in [
@@ -92,7 +94,8 @@ fn dictionary_is_replaced_only_by_a_clearly_better_one() {
 
 #[test]
 fn dictionary_lives_as_long_as_one_of_its_values() {
-    let (compressor, mut rng) = (Compressor::default(), Rng::from_seed(3));
+    let compressor = Compressor::default();
+    let mut rng = Rng::from_seed(3);
     teach(&compressor, 1);
     let number = compressor.current.load().as_ref().expect("a dictionary").number;
     let dictionary = with_dictionary(number, |it| Arc::downgrade(&it.dictionary));
@@ -137,7 +140,8 @@ fn sample_takes_only_what_was_granted() {
 
 #[test]
 fn load_learns_again_without_waiting_for_the_time() {
-    let (compressor, mut rng) = (Compressor::default(), Rng::from_seed(4));
+    let compressor = Compressor::default();
+    let mut rng = Rng::from_seed(4);
     teach(&compressor, 1);
     let mut load = |bytes| {
         let entries = (0..bytes / 500).map(|_| {
@@ -153,7 +157,8 @@ fn load_learns_again_without_waiting_for_the_time() {
 
 #[test]
 fn load_learns_at_once_when_its_values_change() {
-    let (compressor, mut rng) = (Compressor::default(), Rng::from_seed(4));
+    let compressor = Compressor::default();
+    let mut rng = Rng::from_seed(4);
     compressor.set_on(true);
     compressor.load.advance(1 << 40); // the slowest regular pace
     for kind in 1..4 {
@@ -177,7 +182,8 @@ fn load_learns_at_once_when_its_values_change() {
 
 #[test]
 fn load_of_short_groups_learns_one_dictionary_for_all() {
-    let (compressor, mut rng) = (Compressor::default(), Rng::from_seed(4));
+    let compressor = Compressor::default();
+    let mut rng = Rng::from_seed(4);
     compressor.set_on(true);
     let mut load_group = |group: u64| {
         let sizes = (0..1400).map(|_| {
@@ -236,7 +242,8 @@ fn groups_are_short_after_four_short_lived_dictionaries_and_until_a_long_group()
 
 #[test]
 fn failed_training_keeps_the_dictionary() {
-    let (compressor, mut rng) = (Compressor::default(), Rng::from_seed(8));
+    let compressor = Compressor::default();
+    let mut rng = Rng::from_seed(8);
     teach(&compressor, 1);
     let before = compressor.current.load_full().expect("a dictionary");
     // zstd refuses to train on fewer than five values.
@@ -250,7 +257,8 @@ fn failed_training_keeps_the_dictionary() {
 
 #[test]
 fn values_that_never_shrink_are_rarely_tried_until_one_does() {
-    let (mut backoff, mut attempts) = (Backoff::NEW, 0);
+    let mut backoff = Backoff::NEW;
+    let mut attempts = 0;
     for _ in 0..32 + 64 * 10 {
         backoff.attempt(|| -> Option<()> {
             attempts += 1;
@@ -310,7 +318,8 @@ fn commands_cannot_tell_a_compressed_value() {
             let args = [command, "GET k", "GET other", "OBJECT ENCODING k"];
             (memory, args.map(|it| local.run(&it.split(' ').collect::<Vec<_>>())).into())
         };
-        let (expected, found) = (outcome(&mut plain), outcome(&mut compressing));
+        let expected = outcome(&mut plain);
+        let found = outcome(&mut compressing);
         assert!(found.0.as_int() < expected.0.as_int(), "the value is compressed");
         assert_eq!(found.1, expected.1, "{command}");
     }

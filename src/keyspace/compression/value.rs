@@ -56,7 +56,8 @@ impl<'a> Compressed<'a> {
 
     /// Replaces the content of `out` with the original bytes.
     pub fn decompress(self, out: &mut Vec<u8>) {
-        let (block, len) = (&self.0[HEADER_LEN..], self.original_len());
+        let block = &self.0[HEADER_LEN..];
+        let len = self.original_len();
         out.clear();
         out.reserve(len + SLACK);
         if block.len() == len {

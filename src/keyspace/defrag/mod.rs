@@ -110,7 +110,8 @@ impl SlotProgress {
         step: &mut DefragStep,
     ) -> bool {
         let mut store = keyspace.slot(place).lock();
-        let (counts, bytes) = (store.counts(), store.bytes());
+        let counts = store.counts();
+        let bytes = store.bytes();
         let is_finished = loop {
             if self.position == 0
                 && !self.has_visited_all
@@ -161,7 +162,8 @@ impl SlotProgress {
             step.key_hits += u64::from(defrag.hits > hits);
             step.key_misses += u64::from(defrag.hits == hits);
         });
-        (self.position, self.has_visited_all) = (next.unwrap_or(0), next.is_none());
+        self.position = next.unwrap_or(0);
+        self.has_visited_all = next.is_none();
         grown
     }
 }

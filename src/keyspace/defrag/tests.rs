@@ -27,7 +27,8 @@ fn place(key: u16) -> Place {
 }
 
 fn put(keyspace: &Keyspace, key: u16, entry: Option<Entry>) {
-    let (hash, hasher) = (keyspace.hash(&name(key)), keyspace.hasher());
+    let hash = keyspace.hash(&name(key));
+    let hasher = keyspace.hasher();
     keyspace.with_slot(place(key), |store| {
         store.remove(hash, &name(key), hasher);
         entry.map(|entry| store.insert(hash, entry, hasher)).is_some()
@@ -44,8 +45,8 @@ fn string(key: u16, len: usize) -> Entry {
 }
 
 fn hash(key: u16, fields: usize) -> Entry {
-    let (mut hash, limits) =
-        (Hash::default(), Limits::new(KeyHasher::seeded(&mut Rng::from_seed(2))));
+    let mut hash = Hash::default();
+    let limits = Limits::new(KeyHasher::seeded(&mut Rng::from_seed(2)));
     for field in 0..fields {
         hash.insert(field.to_string().as_bytes(), &text(key, 100), &limits);
     }
@@ -59,7 +60,9 @@ fn with_entry<R>(keyspace: &Keyspace, key: u16, read: impl FnOnce(EntryRef<'_>) 
 
 /// Runs a whole pass. Returns the number of steps and of visited keys.
 fn run_pass(keyspace: &Keyspace, budget: usize) -> (usize, u64) {
-    let (mut pass, mut steps, mut keys) = (DefragPass::default(), 0, 0);
+    let mut pass = DefragPass::default();
+    let mut steps = 0;
+    let mut keys = 0;
     loop {
         steps += 1;
         let step = pass.step(keyspace, &mut Defrag::moving_everything(budget));
@@ -95,7 +98,9 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(ProptestConfig::default().cases / 8))]
     #[test]
     fn passes_change_no_key_and_keep_the_counts(ops in prop::collection::vec(op(), 1..80)) {
-        let (keyspace, mut model, mut pass) = (keyspace(), BTreeMap::new(), DefragPass::default());
+        let keyspace = keyspace();
+        let mut model = BTreeMap::new();
+        let mut pass = DefragPass::default();
         let mut set = |key: u16, op: Option<Op>, entry: Option<Entry>| {
             put(&keyspace, key, entry);
             model.remove(&key);
@@ -203,7 +208,8 @@ fn a_pass_waits_at_a_reserved_slot_until_it_is_told_to_skip_it() {
     let mut locked = crate::keyspace::LockedSlots::new(&keyspace, place(0).db, Millis::ZERO);
     locked.take_keys_and(&mut [], &[place(0)]);
     let _suspended = lock.suspend(&mut locked, Millis::ZERO, Work::Scripts);
-    let (mut pass, mut defrag) = (DefragPass::default(), Defrag::moving_everything(1000));
+    let mut pass = DefragPass::default();
+    let mut defrag = Defrag::moving_everything(1000);
     let blocked = DefragStep { is_blocked: true, ..DefragStep::default() };
     assert_eq!([(); 2].map(|()| pass.step(&keyspace, &mut defrag)), [blocked; 2]);
     pass.skip_slot();

@@ -81,7 +81,9 @@ impl Entry {
     pub fn with_key(mut self, key: &[u8]) -> Entry {
         let old = std::mem::replace(&mut self.0, Word::EMPTY);
         let old = ManuallyDrop::new(old).block().expect("an entry's word is not empty");
-        let (head, used, value_at) = (old.head(), old.used(), old.value_at());
+        let head = old.head();
+        let used = old.used();
+        let value_at = old.value_at();
         let new = if head.is_boxed() {
             let new = Block::allocate(head.key_at() + key.len());
             // SAFETY: moves the word bitwise, provenance included; the old block is freed without
@@ -377,7 +379,8 @@ impl<'a> EntryMut<'a> {
     /// Inserts or removes the eight bytes of the expiry field.
     fn shift_tail(&mut self, head: Head, open: bool) {
         let block = self.block();
-        let (at, used) = (head.expiry_at(), block.used());
+        let at = head.expiry_at();
+        let used = block.used();
         let (from, to) = if open { (at, at + EXPIRY_LEN) } else { (at + EXPIRY_LEN, at) };
         let tail = used - from;
         let target = if rounded(to + tail) == rounded(used) {
@@ -473,7 +476,8 @@ impl<'a> EntryMut<'a> {
             let mut bytes = Vec::with_capacity(text.len().max(len_min));
             bytes.extend_from_slice(text);
             bytes.resize(bytes.capacity(), 0);
-            let (expiry, lru) = (self.view().expiry(), self.view().lru());
+            let expiry = self.view().expiry();
+            let lru = self.view().lru();
             if bytes.len() > INLINE_MAX {
                 self.store(Stored::Big(Arc::new(bytes)), expiry, lru);
             } else {

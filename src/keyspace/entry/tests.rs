@@ -74,12 +74,14 @@ impl Model {
     }
 
     fn apply(&mut self, entry: &mut Entry, op: Op) {
-        let (old_expiry, old_lru) = (self.expiry, self.lru);
+        let old_expiry = self.expiry;
+        let old_lru = self.lru;
         let mut edit = entry.edit();
         match op {
             Op::Set(text, expiry, lru) => {
                 self.set(&text, true, false);
-                (self.expiry, self.lru) = (expiry, lru);
+                self.expiry = expiry;
+                self.lru = lru;
                 edit.set_string(NewStr::Bytes(&text), expiry, lru);
             }
             Op::SetRaw(text) => {
@@ -105,7 +107,8 @@ impl Model {
                 self.encoding = "raw";
                 let bytes = edit.string_mut(len).expect("a string");
                 if let (Some(last), Some(end)) = (bytes.last_mut(), self.text.last_mut()) {
-                    (*last, *end) = (byte, byte);
+                    *last = byte;
+                    *end = byte;
                 }
             }
             Op::Rename(key) => {
@@ -233,7 +236,8 @@ fn a_value_moves_in_or_out_of_line_to_save_memory() {
 #[test]
 fn appending_byte_by_byte_is_linear() {
     let mut entry = Entry::string(b"k", NewStr::Bytes(b""), None, 0);
-    let (mut moves, mut before) = (0, entry.view().key().as_ptr());
+    let mut moves = 0;
+    let mut before = entry.view().key().as_ptr();
     for len in 1..=INLINE_MAX {
         entry.edit().string_mut(len).expect("a string")[len - 1] = len as u8;
         let now = entry.view().key().as_ptr();

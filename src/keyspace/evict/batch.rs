@@ -70,7 +70,9 @@ pub(super) fn remove(
             locked.push((place, store.counts(), store.bytes(), store));
         }
     }
-    let (mut tried, mut bytes, mut evicted) = (0, 0, Victims::<_>::new());
+    let mut tried = 0;
+    let mut bytes = 0;
+    let mut evicted = Victims::<_>::new();
     while let Some(victim) = victims.iter().nth_back(tried).filter(|_| bytes < wanted.max(1)) {
         tried += 1;
         let Candidate { place, hash, lru, .. } = *victim;
@@ -90,7 +92,9 @@ pub(super) fn remove(
         }
     }
     sink.unlocking();
-    let (mut grown, mut keys, mut expires) = (0, 0, 0);
+    let mut grown = 0;
+    let mut keys = 0;
+    let mut expires = 0;
     let mut locked = locked.drain(..).peekable();
     while let Some((place, before, bytes, store)) = locked.next() {
         keyspace.note_changes(place, before, &store);
@@ -99,7 +103,8 @@ pub(super) fn remove(
         expires += store.expires() as i64 - before.1 as i64;
         if locked.peek().is_none_or(|(next, ..)| next.db != place.db) {
             keyspace.count(place.db, keys, expires);
-            (keys, expires) = (0, 0);
+            keys = 0;
+            expires = 0;
         }
     }
     keyspace.accounting().add_external(grown);

@@ -170,7 +170,8 @@ impl Evictor {
         let mut rng = draw.rng.fork();
         self.pool.open(count);
         (self.pool.len()..count).all(|_| {
-            let (mut seen, mut chosen) = (0, None);
+            let mut seen = 0;
+            let mut chosen = None;
             let any = self.sampler.pick(draw, &mut |place, entry| {
                 seen += 1;
                 if rng.index(seen) == 0 {

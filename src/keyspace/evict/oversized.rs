@@ -35,7 +35,8 @@ impl OversizedSlots {
     pub(super) fn check_next(&mut self, keyspace: &Keyspace, expiring: bool, rounds: usize) {
         let is_first = !std::mem::replace(&mut self.has_checked, true);
         for _ in 0..if is_first { Slot::COUNT } else { rounds * CHECKS_PER_ROUND } {
-            let (db, from) = (self.db, usize::from(self.slot));
+            let db = self.db;
+            let from = usize::from(self.slot);
             let next = keyspace.next_occupied(db, from);
             // The skipped slots are empty now.
             let skipped = from..next.map_or(Slot::COUNT, Slot::index);

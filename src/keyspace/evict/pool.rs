@@ -31,7 +31,8 @@ pub(super) struct Pool {
 impl Pool {
     /// Begins a sample for this many victims.
     pub(super) fn open(&mut self, victims: usize) {
-        (self.victims, self.floor) = (victims, None);
+        self.victims = victims;
+        self.floor = None;
     }
 
     #[inline]

@@ -142,7 +142,9 @@ impl Sampler {
         wanted: usize,
         each: &mut impl FnMut(Place, EntryRef<'_>),
     ) -> bool {
-        let (wanted, mut seen, mut read) = (draw.useful(db, wanted), 0, 0);
+        let wanted = draw.useful(db, wanted);
+        let mut seen = 0;
+        let mut read = 0;
         while seen < wanted && read < wanted && draw.keyspace.is_allocated(db) {
             let count = (wanted - seen).div_ceil(self.keys_per_bucket.max(1)).min(WINDOW);
             let mut buckets = SmallVec::<[_; WINDOW]>::new();
@@ -215,7 +217,8 @@ impl Sampler {
         each: &mut impl FnMut(Place, EntryRef<'_>),
     ) -> usize {
         const SHIFT: u32 = 64 - POSITION_BITS;
-        let (mut seen, mut wraps) = (0, 0);
+        let mut seen = 0;
+        let mut wraps = 0;
         for _ in 0..BUCKETS_MAX {
             table.each_in_bucket(hash, |entry| {
                 if !expiring || entry.expiry().is_some() {

@@ -40,7 +40,8 @@ fn criteria(order: Order, volatile_only: bool) -> Criteria {
 
 /// Evicts until nothing is left, and returns the keys in order.
 fn evict_all(keyspace: &Keyspace, criteria: Criteria, now: Millis) -> Vec<(u8, String)> {
-    let (mut evictor, mut rng) = (Evictor::default(), Rng::from_seed(3));
+    let mut evictor = Evictor::default();
+    let mut rng = Rng::from_seed(3);
     let mut names = Vec::new();
     let mut misses = 0;
     loop {
@@ -130,7 +131,8 @@ fn random_eviction_is_uniform() {
     for seed in 0..400 {
         let keyspace = keyspace(1);
         (0..8).for_each(|n| set(&keyspace, 0, &format!("k{n}"), Lifetime::Forever, START));
-        let (mut evictor, mut rng) = (Evictor::default(), Rng::from_seed(seed));
+        let mut evictor = Evictor::default();
+        let mut rng = Rng::from_seed(seed);
         let evicted = |_, key: &[u8]| *first.entry(key.to_vec()).or_insert(0) += 1;
         let any = criteria(Order::Random, false);
         assert!(matches!(
@@ -176,7 +178,8 @@ fn large_old_database_is_evicted_before_many_small_new_ones() {
 fn round_samples_two_databases() {
     let keyspace = keyspace(64);
     (0..64).for_each(|db| set(&keyspace, db, "k", Lifetime::Forever, START));
-    let (mut evictor, mut rng) = (Evictor::default(), Rng::from_seed(1));
+    let mut evictor = Evictor::default();
+    let mut rng = Rng::from_seed(1);
     evictor.evict(&keyspace, criteria(Order::LeastRecent, false), START, &mut rng, |_, _| {});
     assert_eq!(evictor.pool.len(), 1, "one of two candidates is left");
 }
@@ -185,7 +188,8 @@ fn round_samples_two_databases() {
 fn a_key_that_was_used_meanwhile_stays() {
     let keyspace = keyspace(1);
     (0..10).for_each(|n| set(&keyspace, 0, &format!("k{n}"), Lifetime::Forever, at(n)));
-    let (mut evictor, mut rng) = (Evictor::default(), Rng::from_seed(1));
+    let mut evictor = Evictor::default();
+    let mut rng = Rng::from_seed(1);
     let oldest = criteria(Order::LeastRecent, false);
     let oldest = Criteria { samples: 64, ..oldest };
     assert!(matches!(
@@ -205,7 +209,8 @@ fn a_key_that_does_not_expire_any_more_stays() {
     let keyspace = keyspace(1);
     let until = Lifetime::Until(at(10_000));
     (0..10).for_each(|n| set(&keyspace, 0, &format!("k{n}"), until, at(n)));
-    let (mut evictor, mut rng) = (Evictor::default(), Rng::from_seed(1));
+    let mut evictor = Evictor::default();
+    let mut rng = Rng::from_seed(1);
     let oldest = Criteria { samples: 64, ..criteria(Order::LeastRecent, true) };
     let mut evict = |expected: &[u8]| {
         let evicted = |_, key: &[u8]| assert_eq!(key, expected);
@@ -231,7 +236,8 @@ fn memory_accounting_tracks_insertions_and_evictions() {
         set(&keyspace, (n % 2) as u8, &format!("k{}", n / 2), Lifetime::Forever, START);
     }
     assert_eq!(keyspace.accounting().used(), measured());
-    let (mut evictor, mut rng) = (Evictor::default(), Rng::from_seed(1));
+    let mut evictor = Evictor::default();
+    let mut rng = Rng::from_seed(1);
     for _ in 0..1000 {
         evictor.evict(&keyspace, criteria(Order::Random, false), START, &mut rng, |_, _| {});
     }
@@ -247,7 +253,8 @@ fn keys_that_share_a_hash_tag_are_evicted_as_well() {
         set(&keyspace, 0, &format!("{{tag}}{n}"), Lifetime::Forever, START);
     }
     (0..4000).for_each(|n| set(&keyspace, 0, &format!("k{n}"), Lifetime::Forever, START));
-    let (mut evictor, mut rng) = (Evictor::default(), Rng::from_seed(1));
+    let mut evictor = Evictor::default();
+    let mut rng = Rng::from_seed(1);
     let mut others = 0;
     for _ in 0..22_000 {
         let evicted = |_, key: &[u8]| others += usize::from(key[0] == b'k');
@@ -265,7 +272,9 @@ fn old_keys_that_share_a_hash_tag_are_the_first_victims() {
     let keyspace = keyspace(1);
     (0..12_000).for_each(|n| set(&keyspace, 0, &format!("{{a}}{n}"), Lifetime::Forever, START));
     (0..4000).for_each(|n| set(&keyspace, 0, &format!("k{n}"), Lifetime::Forever, at(100)));
-    let (mut evictor, mut rng, mut recent) = (Evictor::default(), Rng::from_seed(1), 0);
+    let mut evictor = Evictor::default();
+    let mut rng = Rng::from_seed(1);
+    let mut recent = 0;
     for _ in 0..1000 {
         let evicted = |_, key: &[u8]| recent += usize::from(key[0] == b'k');
         evictor.evict(&keyspace, criteria(Order::LeastRecent, false), at(200), &mut rng, evicted);
@@ -279,7 +288,8 @@ fn victims_are_chosen_in_advance_only_among_many_keys() {
         let keyspace = keyspace(1);
         (0..keys as u64)
             .for_each(|n| set(&keyspace, 0, &format!("k{n}"), Lifetime::Forever, at(n)));
-        let (mut evictor, mut rng) = (Evictor::default(), Rng::from_seed(1));
+        let mut evictor = Evictor::default();
+        let mut rng = Rng::from_seed(1);
         for _ in 0..2 {
             evictor.evict(
                 &keyspace,
@@ -295,7 +305,9 @@ fn victims_are_chosen_in_advance_only_among_many_keys() {
 
 #[test]
 fn sample_is_not_much_larger_than_its_database() {
-    let (keyspace, mut rng, mut seen) = (keyspace(1), Rng::from_seed(1), 0);
+    let keyspace = keyspace(1);
+    let mut rng = Rng::from_seed(1);
+    let mut seen = 0;
     (0..20).for_each(|n| set(&keyspace, 0, &format!("k{n}"), Lifetime::Forever, START));
     let mut draw = Draw { keyspace: &keyspace, expiring: false, rng: &mut rng };
     Sampler::default().sample(&mut draw, (VICTIMS_MAX, 64), &mut |_, _| seen += 1);

@@ -47,7 +47,8 @@ impl Ghost {
             return false;
         }
         let fingerprint = fingerprint(hash);
-        let (latest, capacity) = (self.latest, self.capacity);
+        let latest = self.latest;
+        let capacity = self.capacity;
         let index = self.index(fingerprint);
         let known = self.buckets[index].iter_mut().find(|trace| {
             trace.number != 0

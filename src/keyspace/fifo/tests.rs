@@ -134,7 +134,8 @@ proptest! {
         capacity in 2..12_usize,
         keys in prop::collection::vec(0..24_u64, 0..400),
     ) {
-        let (mut cache, mut model) = (Cache::default(), Model::default());
+        let mut cache = Cache::default();
+        let mut model = Model::default();
         for key in keys {
             cache.access(capacity, key);
             model.access(capacity, key);

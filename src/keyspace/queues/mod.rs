@@ -89,7 +89,8 @@ impl Queues {
         } else if !adopted.contains(place.slot) {
             return 0; // adopting the slot will queue it
         }
-        let (stripe, ticket) = (self.stripe(place.slot), self.ticket(place.slot));
+        let stripe = self.stripe(place.slot);
+        let ticket = self.ticket(place.slot);
         stripe.with(|fifo| fifo.admit(Item { hash, place, ticket }));
         Tally { ticket, uses: 0 }.pack()
     }
@@ -135,7 +136,8 @@ impl Queues {
         }
         adopted.set(place.slot, true);
         let stripe = self.stripe(place.slot);
-        let (mut hashes, mut position) = (Vec::new(), Some(0));
+        let mut hashes = Vec::new();
+        let mut position = Some(0);
         while let Some(at) = position {
             let keep = |entry: super::EntryRef<'_>| hashes.push(keyspace.hash(entry.key()));
             position = store.table().scan(at, keep);
@@ -234,7 +236,8 @@ impl Queues {
 
     /// Moves the oldest item of a queue to its back, or drops it if it is stale.
     fn turn(&self, keyspace: &Keyspace, queue: usize) {
-        let (stripe, queue) = (&self.stripes[queue / 2], QUEUES[queue % 2]);
+        let stripe = &self.stripes[queue / 2];
+        let queue = QUEUES[queue % 2];
         let Some(item) = stripe.with(|fifo| fifo.turn(queue)) else { return };
         if keyspace.is_reserved(item.place) {
             return stripe.with(|fifo| fifo.turn_back(item, queue));

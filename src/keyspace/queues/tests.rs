@@ -36,7 +36,8 @@ fn get(keyspace: &Keyspace, name: &str) -> bool {
 
 /// Evicts up to `most` keys, and returns them in order.
 fn evict(keyspace: &Keyspace, most: usize, seed: u64) -> Vec<String> {
-    let (mut evictor, mut rng) = (Evictor::default(), Rng::from_seed(seed));
+    let mut evictor = Evictor::default();
+    let mut rng = Rng::from_seed(seed);
     let criteria = Criteria { order: Order::Queued, volatile_only: false, samples: 5 };
     let mut names = Vec::new();
     let mut left = most;

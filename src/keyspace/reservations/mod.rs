@@ -112,7 +112,8 @@ impl Inner {
     /// The positions of the entries in the cycle that a wait of `own` for `blocker` would close.
     /// Each entry waits for at most one other, and the table has no cycle yet.
     fn cycle(&self, own: u64, blocker: u64) -> Option<Vec<usize>> {
-        let (mut members, mut next) = (vec![self.position(own)?], blocker);
+        let mut members = vec![self.position(own)?];
+        let mut next = blocker;
         while next != own {
             let at = self.position(next)?;
             members.push(at);
@@ -312,7 +313,8 @@ impl Reservations {
     /// the caller. There is only one token, so every cycle has such a script.
     #[must_use]
     pub fn begin_wait(&self, own: &Reservation, blocker: &Reservation) -> Arc<Signal> {
-        let (mut inner, signal) = (self.inner.lock(), Arc::new(Signal::default()));
+        let mut inner = self.inner.lock();
+        let signal = Arc::new(Signal::default());
         if inner.position(blocker.id).is_none() {
             signal.set();
             return signal;

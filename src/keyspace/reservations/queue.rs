@@ -87,7 +87,8 @@ impl WaitQueue {
             return None;
         }
         waiters.latest += 1;
-        let (id, own) = (waiters.latest, own.map(|own| own.id));
+        let id = waiters.latest;
+        let own = own.map(|own| own.id);
         waiters.list.push(Waiter { id, scope, since, own, unblocked: None, callbacks: Vec::new() });
         self.count.store(waiters.list.len(), Ordering::Relaxed);
         Some(Ticket { queue: Arc::clone(self), id })

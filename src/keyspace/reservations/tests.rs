@@ -89,7 +89,8 @@ fn suspended_batch_holds_no_lock_and_publishes_its_counts_when_it_ends() {
     lock.take_token();
     let mut keys = [Key::new(b"key", keyspace.hash(b"key"), Slot::of(b"key"))];
     let mut db = LockedSlots::lock(&keyspace, 0, &mut keys, NOW);
-    let (own, low) = (db.place(&keys[0]), place(0));
+    let own = db.place(&keys[0]);
+    let low = place(0);
     db.set_string(&keys[0], NewStr::Int(1), Lifetime::Forever);
     let (_, unlocked) = lock.suspend(&mut db, NOW, Work::Scripts);
 

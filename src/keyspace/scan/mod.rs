@@ -180,7 +180,8 @@ impl AllSlots<'_, '_> {
             return;
         }
         self.look(slot, |store| {
-            let (mut left, mut next) = (count, Some(0));
+            let mut left = count;
+            let mut next = Some(0);
             while let Some(at) = next.filter(|_| left > 0) {
                 next = store.table().scan(at, |entry| {
                     if left > 0 && self.show(entry, &mut each) {
@@ -208,7 +209,8 @@ impl AllSlots<'_, '_> {
 
     /// Empties a slot. The caller frees the table, on another thread if it is large.
     pub fn flush_slot(&mut self, slot: Slot) -> Table {
-        let (keyspace, place) = (self.keyspace, Place { db: self.db(), slot });
+        let keyspace = self.keyspace;
+        let place = Place { db: self.db(), slot };
         match self.held_mut(place) {
             Some(store) => keyspace.empty_slot(place, store),
             None => keyspace.flush_slot(place),
@@ -218,7 +220,8 @@ impl AllSlots<'_, '_> {
     /// Calls `each` for up to `count` keys of a slot, expired ones included.
     pub fn each_in_slot(&self, slot: Slot, count: usize, mut each: impl FnMut(EntryRef<'_>)) {
         self.look(slot, |store| {
-            let (mut left, mut next) = (count, Some(0));
+            let mut left = count;
+            let mut next = Some(0);
             while let Some(at) = next.filter(|_| left > 0) {
                 next = store.table().scan(at, |entry| {
                     if left > 0 {
@@ -253,7 +256,8 @@ impl AllSlots<'_, '_> {
         let mut tries = 0;
         while tries < LIVE_TRIES {
             let slot = self.random_slot(rng)?;
-            let (mut found, mut expired) = (None, Vec::new());
+            let mut found = None;
+            let mut expired = Vec::new();
             self.look(slot, |store| {
                 let Some(entry) = store.table().random(|| rng.next_u64()) else { return };
                 if !self.show(entry, &mut |entry| found = Some(entry.key().to_vec())) {
@@ -281,7 +285,9 @@ impl AllSlots<'_, '_> {
         if self.expiry != Expiry::Delete {
             return 0;
         }
-        let (keyspace, db, now) = (self.keyspace, self.db(), self.now);
+        let keyspace = self.keyspace;
+        let db = self.db();
+        let now = self.now;
         let mut removed = 0;
         for name in names {
             if self.is_exclusive() {
@@ -289,7 +295,8 @@ impl AllSlots<'_, '_> {
                 removed += usize::from(!self.exists(&key));
                 continue;
             }
-            let (place, hash) = (Place { db, slot: Slot::of(&name) }, keyspace.hash(&name));
+            let place = Place { db, slot: Slot::of(&name) };
+            let hash = keyspace.hash(&name);
             let entry = keyspace.with_unreserved_slot(place, |store| {
                 // The key may have been overwritten since the iteration saw it.
                 let spot = store.locate(hash, &name)?;
@@ -314,7 +321,8 @@ impl AllSlots<'_, '_> {
         // slots are underrepresented, which matters only if the keys are concentrated in a few
         // slots.
         let database = self.keyspace.allocated(self.db())?;
-        let (cells, keys) = (database.cells.count(), database.counts().0);
+        let cells = database.cells.count();
+        let keys = database.counts().0;
         // Exclusive mode avoids the occupancy bitmap, which lacks the batch's own new keys.
         let occupied = Some(database.slot_count(false)).filter(|_| !self.is_exclusive());
         let bound = match occupied {
@@ -337,7 +345,8 @@ impl AllSlots<'_, '_> {
             }
         }
         // Weighted reservoir sampling, which is exact.
-        let (mut keys, mut chosen) = (0, None);
+        let mut keys = 0;
+        let mut chosen = None;
         for slot in self.slots_from(self.db(), 0) {
             let len = len(slot);
             keys += len;

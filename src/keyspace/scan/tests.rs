@@ -49,7 +49,10 @@ fn scan_all(
     locked: &mut LockedSlots<'_>,
     count: usize,
 ) -> (BTreeSet<String>, BTreeSet<String>, usize) {
-    let (mut seen, mut gone, mut cursor, mut calls) = (BTreeSet::new(), BTreeSet::new(), 0, 0);
+    let mut seen = BTreeSet::new();
+    let mut gone = BTreeSet::new();
+    let mut cursor = 0;
+    let mut calls = 0;
     loop {
         let mut page = 0;
         let show = |entry: EntryRef<'_>| {
@@ -145,7 +148,8 @@ fn random_keys_are_about_equally_likely_in_slots_of_different_sizes() {
     let tagged = (0..10).map(|number| format!("{{tag}}{number}"));
     let names: Vec<String> = tagged.chain((0..3).map(|number| number.to_string())).collect();
     names.iter().for_each(|name| set(&keyspace, name, Lifetime::Forever));
-    let (mut locked, mut rng) = (LockedSlots::lock(&keyspace, 0, &mut [], NOW), Rng::from_seed(4));
+    let mut locked = LockedSlots::lock(&keyspace, 0, &mut [], NOW);
+    let mut rng = Rng::from_seed(4);
     let mut draw = || AllSlots(&mut locked).random_key(&mut rng, |_, _| ()).expect("a key");
     let drawn: Vec<Vec<u8>> = (0..400 * names.len()).map(|_| draw()).collect();
     for name in names {
@@ -156,10 +160,13 @@ fn random_keys_are_about_equally_likely_in_slots_of_different_sizes() {
 
 #[test]
 fn scan_of_one_slot_continues_at_its_cursor() {
-    let (keyspace, slot) = (with_expired(100), Slot::of(b"tag"));
+    let keyspace = with_expired(100);
+    let slot = Slot::of(b"tag");
     (0..200).for_each(|number| set(&keyspace, &format!("{{tag}}{number}"), Lifetime::Forever));
     let mut locked = LockedSlots::lock(&keyspace, 0, &mut [], NOW);
-    let (mut seen, mut cursor, mut calls) = (Vec::new(), 0, 0);
+    let mut seen = Vec::new();
+    let mut cursor = 0;
+    let mut calls = 0;
     while calls == 0 || cursor != 0 {
         let show = |entry: EntryRef<'_>| seen.push(name(entry));
         cursor = AllSlots(&mut locked).scan_only(slot, cursor, 10, show, |_, _| ());
@@ -209,7 +216,9 @@ proptest! {
             _ => number.to_string(),
         };
         (0..kept).for_each(|number| set(&keyspace, &of(number), Lifetime::Forever));
-        let (mut seen, mut cursor, mut others) = (BTreeSet::new(), 0, kept);
+        let mut seen = BTreeSet::new();
+        let mut cursor = 0;
+        let mut others = kept;
         for (grow, burst) in bursts.into_iter().cycle() {
             let mut locked = LockedSlots::lock(&keyspace, 0, &mut [], NOW);
             let show = |entry: EntryRef<'_>| {

@@ -153,14 +153,16 @@ impl Active {
             self.elements_expire.store(true, Ordering::Relaxed);
         }
         let mut lane = self.lanes[slot.index() % LANES].lock();
-        let (recorded, frozen) = (lane.recorded_bytes, lane.frozen_bytes);
+        let recorded = lane.recorded_bytes;
+        let frozen = lane.frozen_bytes;
         lane.take(db, entry);
         // Bounded buffers are freed one by one, and never move when they grow.
         if lane.encoder.out().len() >= CHUNK_BYTES {
             lane.encoder.out().shrink_to_fit();
             lane.close();
         }
-        let (recorded, frozen) = (lane.recorded_bytes - recorded, lane.frozen_bytes - frozen);
+        let recorded = lane.recorded_bytes - recorded;
+        let frozen = lane.frozen_bytes - frozen;
         self.captured_bytes.fetch_add(recorded, Ordering::Relaxed);
         self.held_bytes.fetch_add(recorded + frozen, Ordering::Relaxed);
     }
@@ -287,7 +289,8 @@ impl Keyspace {
             if store.elements_expire() {
                 active.elements_expire.store(true, Ordering::Relaxed);
             }
-            let (bytes, frontier) = (store.bytes(), active.take_frontier(db, place.slot));
+            let bytes = store.bytes();
+            let frontier = active.take_frontier(db, place.slot);
             active.held_bytes.fetch_add(bytes, Ordering::Relaxed);
             active.flushed.lock().push(Flushed { db, table: store.take(), frontier, bytes });
             store.set_captured(active.epoch);

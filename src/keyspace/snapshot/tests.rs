@@ -95,7 +95,9 @@ impl Reader {
 
 /// The complete records of a stream, and where they end.
 fn records(stream: &[u8]) -> (Vec<(Vec<u8>, Content)>, usize) {
-    let (mut found, mut complete, mut rest) = (Vec::new(), 0, stream);
+    let mut found = Vec::new();
+    let mut complete = 0;
+    let mut rest = stream;
     while let Some(record) = record(&mut rest) {
         found.push(record);
         complete = stream.len() - rest.len();
@@ -104,7 +106,8 @@ fn records(stream: &[u8]) -> (Vec<(Vec<u8>, Content)>, usize) {
 }
 
 fn record(rest: &mut &[u8]) -> Option<(Vec<u8>, Content)> {
-    let (key, text) = (part(rest)?, part(rest)?);
+    let key = part(rest)?;
+    let text = part(rest)?;
     let fields = (0..number(rest)?).map(|_| part(rest)).collect::<Option<_>>()?;
     Some((key, (text, fields)))
 }
@@ -145,7 +148,8 @@ enum Step {
 }
 
 fn steps() -> impl Strategy<Value = Vec<Step>> {
-    let (db, key) = (0..DATABASES, 0..400_u16);
+    let db = 0..DATABASES;
+    let key = 0..400_u16;
     let at = move || (db.clone(), key.clone());
     let step = prop_oneof![
         8 => (at(), 0..6000_usize, prop::option::of(0..50_u64))
@@ -474,7 +478,8 @@ fn snapshot_is_consistent_under_concurrent_writes() {
     const PAIRS: u32 = 200;
     std::thread::scope(|scope| {
         for thread in 0..2_usize {
-            let (keyspace, done) = (&keyspace, &done);
+            let keyspace = &keyspace;
+            let done = &done;
             scope.spawn(move || {
                 let mut rng = Rng::from_seed(thread as u64);
                 while !done.load(Ordering::Relaxed) {

@@ -156,8 +156,8 @@ impl SnapshotIter {
         for lane in &active.lanes {
             let mut lane = lane.lock();
             lane.close();
-            let (ready, frozen) =
-                (std::mem::take(&mut lane.ready), std::mem::take(&mut lane.frozen));
+            let ready = std::mem::take(&mut lane.ready);
+            let frozen = std::mem::take(&mut lane.frozen);
             let held =
                 std::mem::take(&mut lane.recorded_bytes) + std::mem::take(&mut lane.frozen_bytes);
             drop(lane);
@@ -198,7 +198,8 @@ impl SnapshotIter {
         for (db, entry) in frozen {
             self.switch_db(db, sink);
             self.own.keys += 1;
-            let (done, keys) = (&mut self.keys_done, &mut self.own.keys);
+            let done = &mut self.keys_done;
+            let keys = &mut self.own.keys;
             self.own.encoder.encode(entry.view(), &mut |out| {
                 let chunk = Chunk { db, bytes: std::mem::take(out).into(), keys: *keys };
                 *done += std::mem::take(keys);

@@ -256,14 +256,16 @@ impl Bucket {
     /// Calls `each` for the chain's entries.
     #[inline]
     pub(super) fn each(&self, mut each: impl FnMut(EntryRef<'_>)) {
-        let (mut words, mut link) = (&self.words[..], &self.link);
+        let mut words = &self.words[..];
+        let mut link = &self.link;
         loop {
             for word in words {
                 let Some(entry) = word.entry() else { return };
                 each(entry);
             }
             let Some(tail) = link.as_deref() else { return };
-            (words, link) = (&tail.words, &tail.link);
+            words = &tail.words;
+            link = &tail.link;
         }
     }
 
@@ -316,13 +318,15 @@ impl Bucket {
         defrag: &mut Defrag,
         mut each: impl FnMut(EntryMut<'_>, &mut Defrag),
     ) {
-        let (mut words, mut link) = (&mut self.words[..], &mut self.link);
+        let mut words = &mut self.words[..];
+        let mut link = &mut self.link;
         loop {
             words.iter_mut().filter_map(Word::entry_mut).for_each(|entry| each(entry, defrag));
             let Some(tail) = link else { return };
             tail.words.iter().for_each(Word::prefetch);
             defrag.boxed(tail);
-            (words, link) = (&mut tail.words[..], &mut tail.link);
+            words = &mut tail.words[..];
+            link = &mut tail.link;
         }
     }
 

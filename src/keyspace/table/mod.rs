@@ -239,7 +239,8 @@ impl Table {
         self.keys += 1;
         let (bucket, tag) = match &mut self.repr {
             Repr::Small(array) => {
-                let (scheme, count) = (Scheme::of(array.len()), array.len());
+                let scheme = Scheme::of(array.len());
+                let count = array.len();
                 (&mut array[scheme.bucket(hash, count)], scheme.tag(hash))
             }
             Repr::Big(big) => (big.bucket_mut(hash), FINE.tag(hash)),
@@ -478,7 +479,8 @@ impl Table {
 
     /// Asserts every invariant; for tests.
     pub fn check(&self, hasher: &KeyHasher) {
-        let (mut keys, mut chained) = (0, 0);
+        let mut keys = 0;
+        let mut chained = 0;
         let mut see = |bucket: &Bucket, scheme: Scheme, home: &dyn Fn(u64) -> bool| {
             bucket.check();
             chained += bucket.tail_count();

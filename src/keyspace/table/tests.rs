@@ -174,7 +174,8 @@ proptest! {
 fn a_big_table_grows_and_shrinks_a_little_at_a_time() {
     let mut pair = Pair::new();
     let keys = 60 * SMALL_MAX as u32;
-    let (mut moving, mut sizes) = (0, BTreeSet::new());
+    let mut moving = 0;
+    let mut sizes = BTreeSet::new();
     for key in 0..keys {
         pair.set(key, 0);
         if let Repr::Big(big) = &pair.table.repr {

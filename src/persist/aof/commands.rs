@@ -85,7 +85,8 @@ impl CommandEncoder {
     }
 
     fn put_args(&mut self, pause: &mut dyn FnMut(&mut Vec<u8>)) {
-        let (count, mut args) = (std::mem::take(&mut self.count), std::mem::take(&mut self.args));
+        let count = std::mem::take(&mut self.count);
+        let mut args = std::mem::take(&mut self.args);
         self.put_header(b'*', count);
         self.put(&args, pause);
         args.clear();

@@ -82,7 +82,8 @@ impl Fingerprint {
     /// # Errors
     /// If the file cannot be read.
     pub fn and_file(self, mut file: impl Read + Seek) -> io::Result<Fingerprint> {
-        let (size, mut ends) = (file.seek(SeekFrom::End(0))?, Vec::new());
+        let size = file.seek(SeekFrom::End(0))?;
+        let mut ends = Vec::new();
         for start in [0, size.saturating_sub(END_BYTES)] {
             file.seek(SeekFrom::Start(start))?;
             file.by_ref().take(END_BYTES).read_to_end(&mut ends)?;

@@ -103,7 +103,8 @@ fn command(bytes: &[u8]) -> Result<Command, SyntaxError> {
             return Err(bad(at, command.lines + 1, Fault::Length(len)));
         };
         command.lines += 1;
-        let (wanted, got) = (len as u64 + 2, (bytes.len() - start) as u64);
+        let wanted = len as u64 + 2;
+        let got = (bytes.len() - start) as u64;
         if got < wanted {
             return Err(end(start, command.lines, Fault::Short { wanted, got }, wanted - got));
         }

@@ -127,7 +127,9 @@ impl Manifest {
         if tokens.len() < TOKENS_MIN || !tokens.len().is_multiple_of(2) {
             return Err(Rule::Format);
         }
-        let (mut name, mut seq, mut letter) = (None, 0, None);
+        let mut name = None;
+        let mut seq = 0;
+        let mut letter = None;
         for pair in tokens.chunks_exact(2) {
             let [key, value] = pair else { continue };
             match key.to_ascii_lowercase().as_slice() {
@@ -225,7 +227,8 @@ impl Manifest {
     /// older files become history files.
     pub fn rebase(&mut self, base: Part, first: u64) {
         assert!(base.seq > self.base_seq, "numbers ascend");
-        (self.base_seq, self.is_outdated) = (base.seq, false);
+        self.base_seq = base.seq;
+        self.is_outdated = false;
         let split = self.increments.partition_point(|part| part.seq < first);
         let absorbed = self.base.replace(base).into_iter().chain(self.increments.drain(..split));
         self.history.extend(absorbed.map(|part| Part { kind: Kind::History, ..part }));

@@ -108,7 +108,9 @@ impl Tracker {
             let stored = StoredLog::from_bytes(text);
             self.is_damaged = stored.is_err();
             if let Ok(StoredLog { stamp, state }) = stored {
-                (self.stamp, self.state, self.has_unstamped_write) = (Some(stamp), state, false);
+                self.stamp = Some(stamp);
+                self.state = state;
+                self.has_unstamped_write = false;
             }
             return;
         }
@@ -134,7 +136,8 @@ impl Tracker {
             return;
         };
         self.is_damaged |= stamp.is_none() || self.queued.is_some();
-        (self.stamp, self.has_unstamped_write) = (stamp, false);
+        self.stamp = stamp;
+        self.has_unstamped_write = false;
     }
 
     /// The position at the end of the file, if the file has one.
@@ -161,7 +164,8 @@ mod tests {
         let text = format!("{}:100:-:-\nentry {}\n", "c".repeat(40), entry(1));
         let stored = StoredLog::from_bytes(text.as_bytes()).expect("a stored log");
         assert_eq!(stored.to_string(), text);
-        let (mut file, mut stamp) = (checkpoint(&stored, Some(3)), stored.stamp);
+        let mut file = checkpoint(&stored, Some(3));
+        let mut stamp = stored.stamp;
         let mut ends = vec![file.len()];
         for batch in batches {
             let log: Vec<u8> = batch.iter().flat_map(|args| encode_command(args)).collect();
@@ -175,8 +179,8 @@ mod tests {
 
     /// The term number, offset, database and exactness at the end of a file.
     fn read(file: &[u8]) -> Option<(u64, u64, u8, bool)> {
-        let (mut scanner, mut tracker) =
-            (Scanner::new(file, 0, file.len() as u64), Tracker::default());
+        let mut scanner = Scanner::new(file, 0, file.len() as u64);
+        let mut tracker = Tracker::default();
         while let Ok(Some(item)) = scanner.next_item() {
             tracker.take(&item);
         }

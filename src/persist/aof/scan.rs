@@ -179,7 +179,8 @@ impl<R: Read> Scanner<R> {
             return Ok(None);
         }
         let offset = self.offset + written as u64;
-        let (mut more, mut read) = (vec![0; CHUNK_BYTES], offset);
+        let mut more = vec![0; CHUNK_BYTES];
+        let mut read = offset;
         loop {
             match self.source.read(&mut more) {
                 Ok(0) => break,
@@ -189,7 +190,8 @@ impl<R: Read> Scanner<R> {
                 Err(cause) => return Err(ScanError::Read { offset: read, cause }),
             }
         }
-        let (lines, fault) = (self.lines, Fault::Unwritten);
+        let lines = self.lines;
+        let fault = Fault::Unwritten;
         Ok(Some(ScanError::Content { offset, lines, fault, is_end: true }))
     }
 
@@ -205,7 +207,8 @@ impl<R: Read> Scanner<R> {
             None => self.seals.pass(bytes),
             Some(seal) if self.seals.meet(seal, self.offset + len as u64) => {}
             Some(_) => {
-                let (offset, lines) = (self.offset, self.lines);
+                let offset = self.offset;
+                let lines = self.lines;
                 return Err(ScanError::Content {
                     offset,
                     lines,

@@ -48,7 +48,8 @@ impl Stream {
 
     /// Copies all complete commands, and returns the number of bytes consumed.
     fn copy(&mut self, bytes: &[u8], second: Option<u64>, out: &mut Vec<u8>) -> usize {
-        let (mut at, mut copied) = (0, 0);
+        let mut at = 0;
+        let mut copied = 0;
         if let Some(second) = second.filter(|&second| second != self.second) {
             self.second = second;
             out.extend_from_slice(format!("#TS:{second}\r\n").as_bytes());

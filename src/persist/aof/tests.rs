@@ -18,7 +18,8 @@ fn scanner(bytes: &[u8]) -> Scanner<&[u8]> {
 
 /// Reads to the end. Returns the number of commands, the truncation point and the error.
 fn scan(bytes: &[u8]) -> (usize, u64, Option<ScanError>) {
-    let (mut scanner, mut commands) = (scanner(bytes), 0);
+    let mut scanner = scanner(bytes);
+    let mut commands = 0;
     loop {
         match scanner.next_item() {
             Ok(Some(Item::Command(..))) => commands += 1,
@@ -112,7 +113,8 @@ fn only_data_goes_into_the_file_with_the_time_before_it() {
             .map(|command| command.iter().map(|arg| arg.as_bytes().to_vec()).collect())
             .collect();
     let bytes = bytes_of(&commands);
-    let (mut stream, mut out) = (Stream::default(), Vec::new());
+    let mut stream = Stream::default();
+    let mut out = Vec::new();
     stream.take(&bytes, Some(7), &mut out);
     stream.take(&bytes, Some(7), &mut out);
     let kept = bytes_of(&[commands[0].clone(), commands[3].clone()]);
@@ -229,7 +231,9 @@ proptest! {
         Stream::default().take(&bytes, None, &mut whole);
         let mut cuts: Vec<usize> = cuts.iter().map(|cut| cut.index(bytes.len() + 1)).collect();
         cuts.sort_unstable();
-        let (mut stream, mut pieces, mut from) = (Stream::default(), Vec::new(), 0);
+        let mut stream = Stream::default();
+        let mut pieces = Vec::new();
+        let mut from = 0;
         for cut in cuts.into_iter().chain([bytes.len()]) {
             stream.take(&bytes[from..cut], None, &mut pieces);
             from = cut;

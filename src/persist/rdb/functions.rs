@@ -51,7 +51,8 @@ pub fn read(payload: &[u8]) -> Result<Vec<Vec<u8>>, PayloadError> {
     {
         return Err(PayloadError::Footer);
     }
-    let (mut reader, mut sources) = (Reader::new(libraries), Vec::new());
+    let mut reader = Reader::new(libraries);
+    let mut sources = Vec::new();
     while reader.position() < libraries.len() as u64 {
         if reader.byte().map_err(PayloadError::Source)? != LIBRARY {
             return Err(PayloadError::Kind);

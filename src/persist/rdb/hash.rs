@@ -153,7 +153,9 @@ pub(super) fn read_pairs<R: Read>(
     limits: &Limits,
 ) -> Result<Hash, RdbError> {
     let count = reader.element_count()?;
-    let (mut hash, mut field, mut value) = (Hash::presized(count, limits), Vec::new(), Vec::new());
+    let mut hash = Hash::presized(count, limits);
+    let mut field = Vec::new();
+    let mut value = Vec::new();
     for _ in 0..count {
         reader.string_into(&mut field)?;
         reader.string_into(&mut value)?;

@@ -34,7 +34,8 @@ pub fn decompress(packed: &[u8], length: u64) -> Option<Vec<u8>> {
         return None;
     }
     let length = usize::try_from(length).ok()?;
-    let (mut out, mut at) = (vec![0; length], 0);
+    let mut out = vec![0; length];
+    let mut at = 0;
     let mut rest = packed;
     while let Some(&control) = rest.split_off_first() {
         let control = usize::from(control);
@@ -94,7 +95,8 @@ impl Compressor {
         self.table.resize(1 << bits, 0);
         let mut seen = Seen { table: &mut self.table, shift: u32::BITS - bits };
         let mut out = Vec::with_capacity(bytes_max);
-        let (mut at, mut literals_from) = (0, 0);
+        let mut at = 0;
+        let mut literals_from = 0;
         while let Some(triple) = triple_at(text, at) {
             let from = seen.replace(triple, at);
             if at.wrapping_sub(from) > DISTANCE_MAX || triple_at(text, from) != Some(triple) {
@@ -153,7 +155,8 @@ fn triple_at(text: &[u8], at: usize) -> Option<u32> {
 #[inline(always)]
 fn match_length(text: &[u8], from: usize, at: usize) -> usize {
     let new = &text[at..text.len().min(at + MATCH_MAX)];
-    let (old, mut count) = (&text[from..from + new.len()], 0);
+    let old = &text[from..from + new.len()];
+    let mut count = 0;
     for (old, new) in old.as_chunks::<WORD>().0.iter().zip(new.as_chunks::<WORD>().0) {
         let different = u64::from_le_bytes(*old) ^ u64::from_le_bytes(*new);
         if different != 0 {
@@ -181,7 +184,8 @@ fn put_literals(out: &mut Vec<u8>, literals: &[u8]) {
 
 #[inline(always)]
 fn put_match(out: &mut Vec<u8>, distance: usize, count: usize) {
-    let (distance, count) = (distance - 1, count - 2);
+    let distance = distance - 1;
+    let count = count - 2;
     let (high, low) = ((distance >> 8) as u8, distance as u8);
     if count < 7 {
         out.extend_from_slice(&[(count as u8) << 5 | high, low]);

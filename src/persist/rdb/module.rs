@@ -130,8 +130,10 @@ impl<R: Read> Items<'_, R> {
 
     /// Reads all items of a filter, even if the filter is refused.
     fn filter(&mut self) -> Result<Result<Bloom, BloomError>, RdbError> {
-        let (items, count) = (self.unsigned()?, self.unsigned()?);
-        let (options, expansion) = (self.unsigned()?, self.unsigned()?);
+        let items = self.unsigned()?;
+        let count = self.unsigned()?;
+        let options = self.unsigned()?;
+        let expansion = self.unsigned()?;
         let layers = (0..count).map(|_| self.layer()).collect::<Result<Vec<_>, _>>()?;
         Ok(layers.into_iter().collect::<Result<(_, _), _>>().and_then(|(layers, arrays)| {
             Ok(Bloom::new(Header::stored(items, options, expansion, layers)?, arrays))
@@ -139,11 +141,13 @@ impl<R: Read> Items<'_, R> {
     }
 
     fn layer(&mut self) -> Result<Result<Layer, BloomError>, RdbError> {
-        let (capacity, error_rate) = (self.unsigned()?, self.double()?);
+        let capacity = self.unsigned()?;
+        let error_rate = self.double()?;
         let hashes = u32::try_from(self.unsigned()?).unwrap_or(0);
         let bits_per_item = self.double()?;
         let bytes = LayerHeader::stored_bytes(self.unsigned()?, self.unsigned()?);
-        let (array, items) = (self.string()?, self.unsigned()?);
+        let array = self.string()?;
+        let items = self.unsigned()?;
         Ok(bytes.and_then(|bytes| {
             let header = LayerHeader { capacity, error_rate, hashes, bits_per_item, bytes, items };
             let is_complete = array.len() as u64 == bytes;

@@ -47,7 +47,8 @@ fn read_few_members<R: Read>(
     count: usize,
     limits: &Limits,
 ) -> Result<Set, RdbError> {
-    let (mut member, mut bytes) = (Vec::new(), Vec::with_capacity(256));
+    let mut member = Vec::new();
+    let mut bytes = Vec::with_capacity(256);
     let mut spans: SmallVec<[Range<usize>; 64]> = SmallVec::new();
     for _ in 0..count {
         reader.string_into(&mut member)?;

@@ -142,7 +142,8 @@ pub(super) fn read<R: Read>(
     let ids = if layout == Layout::One {
         Ids { last, entries_added: len, ..stream.ids() }
     } else {
-        let (first, max_deleted) = (read_id(reader)?, read_id(reader)?);
+        let first = read_id(reader)?;
+        let max_deleted = read_id(reader)?;
         Ids { last, first, max_deleted, entries_added: reader.length()? }
     };
     stream.restore_ids(ids).map_err(|_| reader.error(Fault::Malformed("stream ids")))?;
@@ -179,7 +180,8 @@ fn read_idempotency<R: Read>(reader: &mut Reader<R>) -> Result<Idempotency, RdbE
     for _ in 0..reader.length()? {
         let producer = reader.string()?;
         for _ in 0..reader.length()? {
-            let (iid, id) = (reader.string()?, read_id(reader)?);
+            let iid = reader.string()?;
+            let id = read_id(reader)?;
             if producer.is_empty() || iid.is_empty() {
                 return Err(reader.error(Fault::Malformed("stream idempotency record")));
             }

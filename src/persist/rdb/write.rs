@@ -125,7 +125,9 @@ impl Writer {
             let packed = compressor.compress(block, block.len() + block.len() / 16 + 1);
             packed.expect("literals grow by one byte in 32, and a match saves as much as it costs")
         };
-        let (mut kept, mut kept_blocks, mut total) = (Vec::new(), 0, 0);
+        let mut kept = Vec::new();
+        let mut kept_blocks = 0;
+        let mut total = 0;
         for packed in text.chunks(BLOCK_BYTES).map(&mut pack) {
             total += packed.len();
             if total <= KEPT_BYTES.max(text.len() / 32) {

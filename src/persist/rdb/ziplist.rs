@@ -21,7 +21,9 @@ pub fn entries(blob: &[u8]) -> Option<Vec<ValueRef<'_>>> {
     if total != blob.len() || total <= HEADER || last != END {
         return None;
     }
-    let (mut found, mut at, mut previous) = (Vec::new(), HEADER, 0);
+    let mut found = Vec::new();
+    let mut at = HEADER;
+    let mut previous = 0;
     let mut last_at = HEADER;
     while at + 1 < total {
         let (before, size) = previous_length(blob.get(at..)?)?;

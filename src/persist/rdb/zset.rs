@@ -47,7 +47,8 @@ pub(super) fn read_members<R: Read>(
     scores: Scores,
     limits: &Limits,
 ) -> Result<Zset, RdbError> {
-    let (mut left, mut member) = (reader.element_count()?, Vec::new());
+    let mut left = reader.element_count()?;
+    let mut member = Vec::new();
     let mut zset = Zset::default();
     if left > limits.zset.entries {
         let mut elements = Elements::default();

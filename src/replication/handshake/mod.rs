@@ -233,7 +233,8 @@ impl Handshake {
     }
 
     fn send_replconf(&mut self, out: &mut Vec<Action>) {
-        let (mut bytes, mut left) = (Vec::new(), 0);
+        let mut bytes = Vec::new();
+        let mut left = 0;
         let mut send = |args: &[&[u8]]| {
             encode(&mut bytes, args.iter().copied());
             left += 1;
@@ -305,7 +306,8 @@ impl Handshake {
         out.push(Action::Send(match self.params.cached_position {
             None => command(&[b"PSYNC", b"?", b"-1"]),
             Some((id, offset)) => {
-                let (id, next) = (id.to_text(), (offset + 1).to_string());
+                let id = id.to_text();
+                let next = (offset + 1).to_string();
                 let failover: &[&[u8]] = if self.params.is_failover { &[b"FAILOVER"] } else { &[] };
                 command(&[&[&b"PSYNC"[..], &id, next.as_bytes()], failover].concat())
             }

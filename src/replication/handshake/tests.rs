@@ -96,7 +96,8 @@ fn primary_with_a_full_disk_is_alive() {
 #[test]
 fn partial_resync_adopts_the_replication_id_of_the_reply() {
     let mut rng = Rng::from_seed(2);
-    let (id, new) = (ReplId::random(&mut rng), ReplId::random(&mut rng));
+    let id = ReplId::random(&mut rng);
+    let new = ReplId::random(&mut rng);
     let history = Some((id, 41));
     for (answer, expected) in [
         ("+CONTINUE".to_owned(), Action::PartialResync { id: None }),
@@ -219,7 +220,8 @@ proptest! {
 
 #[test]
 fn a_cluster_replica_identifies_its_peer_before_psync() {
-    let (mine, other) = ("a".repeat(40), "b".repeat(40));
+    let mine = "a".repeat(40);
+    let other = "b".repeat(40);
     let replies = |auth: Option<Option<&str>>, lines: &[&str]| {
         let auth = auth.map(|user| (user.map(Vec::from), b"secret".to_vec()));
         let params = HandshakeParams { primary: mine.parse().ok(), auth, ..Default::default() };

@@ -118,7 +118,8 @@ impl Log {
     /// Sets [`Log::is_at_limit`], and the offset at which an append turns it on. Appends themselves
     /// never wait.
     pub fn set_limit(&self, limit: Option<u64>, is_at_limit: bool) {
-        let (controls, limit) = (&self.controls, limit.map_or(0, |limit| limit.max(1)));
+        let controls = &self.controls;
+        let limit = limit.map_or(0, |limit| limit.max(1));
         if controls.limit.load(Ordering::Relaxed) != limit {
             controls.limit.store(limit, Ordering::Relaxed);
         }

@@ -27,7 +27,8 @@ pub(super) struct ReaderPosition {
 
 impl ReaderPosition {
     pub(super) fn new(offset: u64) -> Arc<ReaderPosition> {
-        let (at, allowance) = (AtomicU64::new(offset), AtomicU64::new(u64::MAX));
+        let at = AtomicU64::new(offset);
+        let allowance = AtomicU64::new(u64::MAX);
         Arc::new(ReaderPosition { at, allowance, copied: AtomicU64::new(0) })
     }
 
@@ -107,7 +108,8 @@ impl Log {
     pub fn read(&self, offset: u64, max: usize) -> Result<Vec<Bytes>, Gap> {
         let inner = self.inner.lock();
         inner.check(offset)?;
-        let (mut had, mut pieces) = (0, Vec::new());
+        let mut had = 0;
+        let mut pieces = Vec::new();
         let first = inner.blocks.partition_point(|block| block.end() <= offset);
         for block in inner.blocks.range(first..) {
             if had >= max {

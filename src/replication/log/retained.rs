@@ -131,8 +131,11 @@ impl Retained {
     /// Discards all bytes, and continues at `offset`. Returns the blocks for the caller to free.
     pub(super) fn restart(&mut self, offset: u64) -> VecDeque<Block> {
         self.tail = Vec::new();
-        (self.first, self.tail_start, self.db) = (offset, offset, None);
-        (self.own_bytes, self.shared_bytes) = (0, 0);
+        self.first = offset;
+        self.tail_start = offset;
+        self.db = None;
+        self.own_bytes = 0;
+        self.shared_bytes = 0;
         self.restarts += 1;
         self.ack_requested = 0;
         // The replica-local writes belonged to the discarded dataset.
@@ -157,7 +160,8 @@ impl Retained {
     #[must_use]
     pub(super) fn trim(&mut self) -> Vec<Block> {
         self.readers.retain(|reader| reader.strong_count() > 0);
-        let (end, backlog) = (self.end(), self.backlog);
+        let end = self.end();
+        let backlog = self.backlog;
         let needed = |place: Arc<ReaderPosition>| place.needed_from(end, backlog);
         let slowest = self.readers.iter().filter_map(Weak::upgrade).map(needed).min();
         let aof_reader = self.aof_reader.upgrade().map(|place| place.offset());

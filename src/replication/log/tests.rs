@@ -82,7 +82,9 @@ fn memory_beyond_the_backlog_includes_unused_capacity_and_is_released() {
 
 #[test]
 fn large_and_small_commands_of_a_journal_keep_their_order() {
-    let (log, expected, mut journal) = (Log::default(), Log::default(), Journal::default());
+    let log = Log::default();
+    let expected = Log::default();
+    let mut journal = Journal::default();
     [&log, &expected].iter().for_each(|log| log.set_backlog(1 << 30));
     for (db, size) in
         [10, OWN_BLOCK_MIN, OWN_BLOCK_MIN - 100, 3 * BLOCK_BYTES, 5].iter().enumerate()
@@ -107,7 +109,8 @@ fn restart_wakes_waiting_readers() {
             self.0.store(true, Ordering::SeqCst);
         }
     }
-    let (log, woken) = (Log::default(), Arc::new(Woken(AtomicBool::new(false))));
+    let log = Log::default();
+    let woken = Arc::new(Woken(AtomicBool::new(false)));
     log.append_stream(BytesMut::from("abc"), 0);
     assert!(!log.poll_beyond(3, &Waker::from(Arc::clone(&woken))));
     log.restart(1);
@@ -129,7 +132,8 @@ proptest! {
             log.append_stream(BytesMut::from(&bytes[..]), 0);
             expected.extend(bytes);
         }
-        let (mut had, mut at) = (Vec::new(), steps.iter().cycle());
+        let mut had = Vec::new();
+        let mut at = steps.iter().cycle();
         while had.len() < expected.len() {
             let step = *at.next().expect("it repeats");
             had.extend(text(&log.read(had.len() as u64, step).expect("all is kept")));

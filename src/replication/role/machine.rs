@@ -115,7 +115,8 @@ impl Role {
             }
             Input::Resumed { id, end } => self.resume(id, end, out),
             Input::Dropped => {
-                (self.can_partial_resync, self.backlog_after) = (false, None);
+                self.can_partial_resync = false;
+                self.backlog_after = None;
                 self.set_matched_at(None);
                 self.disconnect_all(out);
             }
@@ -227,7 +228,8 @@ impl Role {
             return;
         }
         self.disconnected.clear();
-        (self.backlog_after, self.alone_since) = (None, None);
+        self.backlog_after = None;
+        self.alone_since = None;
         self.identity = ReplicationIds::of_primary(name);
         out.push(Action::UpdateLogging);
     }

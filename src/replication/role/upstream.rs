@@ -85,7 +85,8 @@ impl Upstream {
         if link != LinkStatus::Sync {
             self.transfer = None;
         }
-        (self.link, self.last_received) = (link, now);
+        self.link = link;
+        self.last_received = now;
     }
 
     /// When this replica's data was last known to match its shard's.

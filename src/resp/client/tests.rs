@@ -7,7 +7,8 @@ use crate::resp::Proto;
 
 /// Decodes all of `wire`, fed in pieces of `cut` bytes.
 fn decode_all(wire: &[u8], cut: usize) -> Result<Vec<Value>, ReplyError> {
-    let (mut decoder, mut input) = (ReplyDecoder::new(), BytesMut::new());
+    let mut decoder = ReplyDecoder::new();
+    let mut input = BytesMut::new();
     let mut values = Vec::new();
     for piece in wire.chunks(cut) {
         input.extend_from_slice(piece);
@@ -108,7 +109,8 @@ fn mutated_replies_do_no_harm() {
             let at = rng.index(wire.len());
             wire[at] = b"*$~>%|=!+-:,#(_\r\n0159?x\xff"[rng.index(24)];
         }
-        let (one, many) = (decode_all(&wire, 1), decode_all(&wire, wire.len()));
+        let one = decode_all(&wire, 1);
+        let many = decode_all(&wire, wire.len());
         assert_eq!(format!("{one:?}"), format!("{many:?}"), "seed {seed}");
     }
 }

@@ -89,7 +89,8 @@ mod tests {
     #[test]
     fn repetition_ends_at_the_limit() {
         for (count, expected) in [(5, 5), (100, 10), (usize::MAX, 0)] {
-            let (mut out, mut calls) = (limited(1000), 0);
+            let mut out = limited(1000);
+            let mut calls = 0;
             out.repeat(count, |out| {
                 out.bulk(&[b'x'; 100]);
                 calls += 1;

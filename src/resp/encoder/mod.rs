@@ -62,7 +62,8 @@ impl Encoder {
     /// An empty encoder without a limit.
     #[must_use]
     pub fn new(proto: Proto) -> Encoder {
-        let (buf, shared) = (Vec::new(), Vec::new());
+        let buf = Vec::new();
+        let shared = Vec::new();
         Encoder {
             buf,
             shared,
@@ -248,7 +249,8 @@ impl Encoder {
     /// capacity, and no call to `memcpy`.
     #[inline(always)]
     fn short_bulk(&mut self, bytes: &[u8]) {
-        let (at, len) = (self.buf.len(), bytes.len());
+        let at = self.buf.len();
+        let len = bytes.len();
         self.buf.extend_from_slice(&[0; SHORT_BULK_MAX + 8]);
         let place = &mut self.buf[at..at + SHORT_BULK_MAX + 8];
         let [tens, ones] = [len / 10, len % 10].map(|digit| b'0' + digit as u8);
@@ -399,7 +401,8 @@ impl Encoder {
         if self.shared.is_empty() {
             return self.buf;
         }
-        let (mut bytes, mut from) = (Vec::with_capacity(self.len()), 0);
+        let mut bytes = Vec::with_capacity(self.len());
+        let mut from = 0;
         for (at, part) in &self.shared {
             bytes.extend_from_slice(&self.buf[from..*at]);
             bytes.extend_from_slice(part);

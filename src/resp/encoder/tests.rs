@@ -59,7 +59,8 @@ fn sent(encoder: &mut Encoder) -> Vec<u8> {
 fn a_deferred_length_precedes_its_elements() {
     for big in [1, SHARED_MIN, 3 * SHARED_MIN] {
         let value = Bytes::from(vec![b'x'; big]);
-        let (mut deferred, mut known) = (Encoder::new(Proto::Resp3), Encoder::new(Proto::Resp3));
+        let mut deferred = Encoder::new(Proto::Resp3);
+        let mut known = Encoder::new(Proto::Resp3);
         deferred.ok();
         let outer = deferred.begin_deferred();
         let inner = deferred.begin_deferred();
@@ -89,7 +90,8 @@ fn a_deferred_length_precedes_its_elements() {
 #[test]
 fn a_deferred_length_moves_the_big_values_behind_it() {
     let value = Bytes::from(vec![b'x'; SHARED_MIN]);
-    let (mut deferred, mut known) = (Encoder::default(), Encoder::default());
+    let mut deferred = Encoder::default();
+    let mut known = Encoder::default();
     let mark = deferred.begin_deferred();
     known.array(2);
     for encoder in [&mut deferred, &mut known] {

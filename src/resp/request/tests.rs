@@ -25,7 +25,8 @@ fn parse_in_reads(
     max: usize,
     mut cut: impl FnMut() -> usize,
 ) -> (Parsed, Parser) {
-    let (mut parser, mut batch) = (Parser::new(), Batch::new());
+    let mut parser = Parser::new();
+    let mut batch = Batch::new();
     let mut parsed = Parsed { requests: vec![], wire: vec![], error: None };
     let mut rest = stream;
     while !rest.is_empty() && parsed.error.is_none() {
@@ -167,7 +168,8 @@ fn an_unauthenticated_client_has_lower_limits() {
 
 #[test]
 fn requests_before_a_fault_are_delivered_first() {
-    let (mut parser, mut batch) = (Parser::new(), Batch::new());
+    let mut parser = Parser::new();
+    let mut batch = Batch::new();
     parser.feed(b"PING\r\n*1\r\n$4\r\nPING\r\n*x\r\n");
     assert_eq!(parser.parse(&Limits::default(), 100, &mut batch), Ok(()));
     assert_eq!(batch.len(), 2);
@@ -182,7 +184,8 @@ fn requests_before_a_fault_are_delivered_first() {
 fn a_big_argument_is_read_into_its_own_block() {
     let value: Vec<u8> = (0..BIG_ARG * 40).map(|n| n as u8).collect();
     let stream = encode(&[b"SET".to_vec(), b"key".to_vec(), value.clone()]);
-    let (mut parser, mut batch) = (Parser::new(), Batch::new());
+    let mut parser = Parser::new();
+    let mut batch = Batch::new();
     let mut rest = &stream[..];
     let mut largest = 0;
     while !rest.is_empty() {
@@ -209,7 +212,8 @@ fn a_big_argument_is_read_into_its_own_block() {
 
 #[test]
 fn an_announced_length_alone_reserves_little() {
-    let (mut parser, mut batch) = (Parser::new(), Batch::new());
+    let mut parser = Parser::new();
+    let mut batch = Batch::new();
     parser.feed(b"*1\r\n$536870912\r\nx");
     parser.parse(&Limits::default(), 1, &mut batch).expect("well formed");
     parser.spare();
@@ -252,7 +256,8 @@ fn empty_requests_do_not_pile_up() {
 #[test]
 fn a_connection_that_is_never_quite_empty_stays_small() {
     let stream = encode(&[b"SET".to_vec(), vec![b'k'; 16], vec![b'v'; 64]]).repeat(10_000);
-    let (mut parser, mut batch) = (Parser::new(), Batch::new());
+    let mut parser = Parser::new();
+    let mut batch = Batch::new();
     for read in stream.chunks(1009) {
         parser.feed(read);
         parser.parse(&Limits::default(), 50, &mut batch).expect("well formed");
@@ -284,7 +289,8 @@ fn an_unfinished_request_shrinks_to_the_bytes_received() {
     for value in [vec![b'x'; 100], vec![b'y'; 10 * BIG_ARG]] {
         let stream = encode(&[b"SET".to_vec(), b"key".to_vec(), value.clone()]);
         for came in [1, 5, 30, 60, stream.len() - 1] {
-            let (mut parser, mut batch) = (Parser::new(), Batch::new());
+            let mut parser = Parser::new();
+            let mut batch = Batch::new();
             for piece in [&ping[..]].into_iter().chain(stream[..came].chunks(1000)) {
                 parser.feed(piece);
                 parser.parse(&Limits::default(), 1, &mut batch).expect("well formed");

@@ -138,7 +138,8 @@ impl Writer<'_, '_> {
 
     /// Writes the top table as a verbatim string, if it has both a format and a text.
     fn verbatim(&mut self) -> Result<bool, Raise> {
-        let (frame, table) = (&*self.frame, self.frame.top());
+        let frame = &*self.frame;
+        let table = self.frame.top();
         frame.push_field(table, b"format")?;
         frame.push_field(table, b"string")?;
         let (Some(format), Some(text)) = (frame.bytes(table + 1), frame.bytes(table + 2)) else {
@@ -151,7 +152,8 @@ impl Writer<'_, '_> {
 
     fn map(&mut self) -> Written {
         let table = self.frame.top();
-        let (mark, mut pairs) = (self.out.begin_deferred(), 0);
+        let mark = self.out.begin_deferred();
+        let mut pairs = 0;
         self.frame.push_nil()?;
         while self.frame.next(table)? {
             self.frame.push_copy(table + 1)?;
@@ -165,7 +167,8 @@ impl Writer<'_, '_> {
 
     fn set(&mut self) -> Written {
         let table = self.frame.top();
-        let (mark, mut len) = (self.out.begin_deferred(), 0);
+        let mark = self.out.begin_deferred();
+        let mut len = 0;
         self.frame.push_nil()?;
         while self.frame.next(table)? {
             self.frame.truncate(table + 1);
@@ -179,7 +182,8 @@ impl Writer<'_, '_> {
 
     fn array(&mut self) -> Written {
         let table = self.frame.top();
-        let (mark, mut len) = (self.out.begin_deferred(), 0);
+        let mark = self.out.begin_deferred();
+        let mut len = 0;
         loop {
             self.frame.push_element(table, len + 1)?;
             if self.frame.kind(table + 1) == Kind::Nil {

@@ -117,7 +117,8 @@ impl Libraries {
         sandbox::set_up(&mut lua.frame(), false).expect(BOTTOM_HAS_ROOM);
         let globals = lua.keep();
         let handler = lua.keep();
-        let (libraries, functions) = (BTreeMap::new(), BTreeMap::new());
+        let libraries = BTreeMap::new();
+        let functions = BTreeMap::new();
         Libraries { lua, handler, globals, libraries, functions, changed: Cell::default() }
     }
 

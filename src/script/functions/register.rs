@@ -17,7 +17,8 @@ impl Libraries {
         self.lua
             .compile(body, "@user_function")
             .map_err(|text| CmdError::echoing(&[b"ERR Error compiling function: ", &text]))?;
-        let (handler, globals) = (self.handler, self.globals);
+        let handler = self.handler;
+        let globals = self.globals;
         self.lua.with_host(host, |frame| {
             let result = run(frame, handler, globals).expect(BOTTOM_HAS_ROOM);
             frame.truncate(0);
@@ -33,7 +34,10 @@ fn run(
     globals: Chunk,
 ) -> Result<CmdResult<Vec<Function>>, Raise> {
     // Stack indexes: the library, its registered functions, its environment, the error handler.
-    let (library, list, environment, errors) = (1, 2, 3, 4);
+    let library = 1;
+    let list = 2;
+    let environment = 3;
+    let errors = 4;
     frame.push_table(0, 0)?;
     push_load_environment(frame, list)?;
     frame.push_chunk(handler)?;

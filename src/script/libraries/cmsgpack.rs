@@ -14,7 +14,8 @@ pub fn push(frame: &mut Frame<'_>) -> Pushed {
         unpack(frame, 1, offset)
     })?;
     frame.define(table, "unpack_limit", |frame| {
-        let (limit, offset) = (frame.integer_argument(2)?, frame.integer_or(3, 0)?);
+        let limit = frame.integer_argument(2)?;
+        let offset = frame.integer_or(3, 0)?;
         unpack(frame, limit, offset)
     })?;
     frame.describe(
@@ -121,7 +122,9 @@ fn pack_integer(out: &mut Vec<u8>, value: i64) {
 fn pack_table(frame: &mut Frame<'_>, out: &mut Buffer<'_>, depth: usize) -> Result<(), Raise> {
     let table = frame.top();
     frame.ensure_stack(4, "in function mp_encode_lua_table")?;
-    let (mut count, mut largest, mut is_array) = (0_usize, 0.0_f64, true);
+    let mut count = 0_usize;
+    let mut largest = 0.0_f64;
+    let mut is_array = true;
     frame.push_nil()?;
     while frame.next(table)? {
         count += 1;
@@ -172,7 +175,8 @@ fn unpack(frame: &mut Frame<'_>, limit: i64, offset: i64) -> Outcome {
         return Err(Raise::here(format!("Start offset {offset} greater than input length {len}.")));
     };
     let is_all = limit == 0 && offset == 0;
-    let (mut reader, mut values) = (Reader { rest }, 0);
+    let mut reader = Reader { rest };
+    let mut values = 0;
     while !reader.rest.is_empty() && (is_all || values < limit as usize) {
         reader.push_value(&mut results).map_err(Broken::raise)?;
         values += 1;

@@ -54,7 +54,8 @@ fn load(frame: &mut Frame<'_>) -> Outcome {
     if !has_name {
         frame.push_bytes(b"=(load)")?;
     }
-    let (mut text, piece) = (frame.buffer(), 3);
+    let mut text = frame.buffer();
+    let piece = 3;
     loop {
         // Check here whether the script was killed. If the reader is a native function, it runs no
         // Lua instruction, so the instruction hook is never called.

@@ -130,7 +130,9 @@ fn pack(frame: &mut Frame<'_>) -> Outcome {
     frame.check_string(1)?;
     // Errors report the first missing argument as nil.
     frame.push_nil()?;
-    let (mut format, mut packed, mut argument) = (Format::new(frame.text(1)), frame.buffer(), 1);
+    let mut format = Format::new(frame.text(1));
+    let mut packed = frame.buffer();
+    let mut argument = 1;
     while let Some(item) = format.next()? {
         // Reserve space for the padding and one number, or for the NUL that ends a string.
         let out = packed.room(2 * INT_BYTES_MAX)?;
@@ -178,7 +180,9 @@ fn unpack(frame: &mut Frame<'_>) -> Outcome {
         return Err(Raise::argument(3, "offset must be 1 or greater"));
     }
     let ([text, data], mut frame) = frame.split_texts()?;
-    let (mut format, mut at, mut results) = (Format::new(text), from as usize - 1, 0);
+    let mut format = Format::new(text);
+    let mut at = from as usize - 1;
+    let mut results = 0;
     let too_short = || Raise::argument(2, "data string too short");
     while let Some(item) = format.next()? {
         at += format.padding(at, &item);
@@ -230,7 +234,8 @@ fn signed(value: u64, size: usize) -> i64 {
 
 fn size(frame: &mut Frame<'_>) -> Outcome {
     frame.check_string(1)?;
-    let (mut format, mut total) = (Format::new(frame.text(1)), 0);
+    let mut format = Format::new(frame.text(1));
+    let mut total = 0;
     while let Some(item) = format.next()? {
         total += format.padding(total, &item);
         match item.letter {

@@ -19,7 +19,8 @@ impl Frame<'_> {
     /// # Errors
     /// If there is no room on the stack, or no memory for the name.
     pub fn compile(&mut self) -> Result<bool, Raise> {
-        let (text, name) = (self.top() - 1, self.top());
+        let text = self.top() - 1;
+        let name = self.top();
         assert!(self.kind(text) == Kind::String && self.kind(name) == Kind::String);
         // The compiler does not protect its copy of the name, up to the first NUL, from the garbage
         // collector. Keeping the same interned string on the stack protects it.

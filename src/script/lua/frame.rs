@@ -253,7 +253,8 @@ impl<'lua> Frame<'lua> {
     /// Pushes an empty table, presized for `elements` array elements and `fields` hash fields.
     #[inline]
     pub fn push_table(&self, elements: usize, fields: usize) -> Pushed {
-        let (elements, fields) = (elements.min(PRESIZED_MAX), fields.min(PRESIZED_MAX));
+        let elements = elements.min(PRESIZED_MAX);
+        let fields = fields.min(PRESIZED_MAX);
         self.afford(elements * ELEMENT_BYTES + fields * FIELD_BYTES)?;
         self.room()?;
         // SAFETY: `room` has reserved a stack slot.

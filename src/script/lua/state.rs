@@ -192,7 +192,8 @@ impl Lua {
     /// Collects garbage if there may be much of it, or if it could leave the next script too little
     /// memory. Lua's own collector does not know the limit.
     pub fn collect_if_needed(&mut self) {
-        let (used, settled) = (self.memory(), self.settled);
+        let used = self.memory();
+        let settled = self.settled;
         let is_large = used > GARBAGE_MIN && used / 2 > settled;
         let tolerated = (self.memory_max().saturating_sub(settled) / 4).max(settled / 16);
         if is_large || used.saturating_sub(settled) > tolerated || self.shared.was_refused.get() {

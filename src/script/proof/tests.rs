@@ -302,7 +302,8 @@ fn oversized_script_is_not_analyzed() {
 #[test]
 fn any_sequence_of_tokens_is_analyzed_without_a_panic() {
     let tokens = "local function f ( ) end , = KEYS [ ] redis . call ' \\ [[ ]] -- 1e { } for do";
-    let (tokens, mut rng) = (tokens.split(' ').collect::<Vec<_>>(), crate::base::Rng::from_seed(1));
+    let tokens = tokens.split(' ').collect::<Vec<_>>();
+    let mut rng = crate::base::Rng::from_seed(1);
     let closed = (0..20_000).filter(|length| {
         let source: Vec<_> = (0..=length % 12).map(|_| tokens[rng.index(tokens.len())]).collect();
         is_closed(&source.join(" "))

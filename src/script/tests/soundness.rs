@@ -52,7 +52,9 @@ fn expand(rule: &str, depth: u32, rng: &mut Rng) -> String {
 
 #[test]
 fn random_scripts_that_are_proved_use_only_declared_keys() {
-    let (mut bench, mut rng, mut with_calls) = (Bench::new(), Rng::from_seed(1), 0);
+    let mut bench = Bench::new();
+    let mut rng = Rng::from_seed(1);
+    let mut with_calls = 0;
     let outline = "local a, b, f, arg = KEYS[1], KEYS, type, KEYS[2] S; S; S; redis.call('c', E)";
     for _ in 0..5_000 {
         let script = expand(outline, 4, &mut rng);

@@ -43,7 +43,8 @@ impl Machine {
             return Err(wrong("Too many masters are monitored"));
         }
         let quorum = u32::try_from(quorum).map_err(|_| wrong("Invalid quorum"))?;
-        let (address, name) = (Address::new(host, port), name_text(name));
+        let address = Address::new(host, port);
+        let name = name_text(name);
         let mut group =
             new_group(&mut self.cx, &self.groups, &name, address, quorum).map_err(wrong)?;
         // Refuse votes up to the current epoch: this sentinel may have cast one for a removed group

@@ -150,7 +150,8 @@ impl Machine {
         epoch: &[u8],
         candidate: &[u8],
     ) -> Answer {
-        let (port, epoch) = (integer(port)?, integer(epoch)?);
+        let port = integer(port)?;
+        let epoch = integer(epoch)?;
         let address = Address::new(text(ip), u16::try_from(port).unwrap_or(0));
         let answer = |is_down: bool, leader: &str, epoch: Epoch| {
             let epoch = i64::try_from(epoch.0).unwrap_or(i64::MAX);
@@ -161,7 +162,8 @@ impl Machine {
         // A sentinel ID has 40 characters. The limit keeps a client from making this sentinel store
         // more.
         let is_id = candidate.len() <= crate::base::id::ID_TEXT_LEN && is_plain(candidate);
-        let (candidate, epoch) = (text(candidate), Epoch(u64::try_from(epoch).unwrap_or(0)));
+        let candidate = text(candidate);
+        let epoch = Epoch(u64::try_from(epoch).unwrap_or(0));
         let request = (is_id && candidate != "*").then_some((&*candidate, epoch));
         let Verdict { is_down, leader, leader_epoch } =
             verdict(&mut self.cx, self.groups.values_mut(), &address, request);

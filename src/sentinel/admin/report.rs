@@ -46,7 +46,8 @@ impl Machine {
     }
 
     fn report_instance(&self, group: &Group, member: &Instance) -> Value {
-        let (cx, now) = (&self.cx, self.cx.now);
+        let cx = &self.cx;
+        let now = self.cx.now;
         let link = cx.links.get(member.link);
         let mut fields = Fields::default();
         fields.0.push((Value::bulk(b"name"), Value::bulk(&name_bytes(&group.name_of(cx, member)))));
@@ -169,7 +170,8 @@ impl Machine {
                 (false, true) => "sdown",
                 (false, false) => "ok",
             };
-            let (name, address) = (&group.name, &group.primary().address);
+            let name = &group.name;
+            let address = &group.primary().address;
             let replicas = group.of_kind(Kind::Replica).count();
             let sentinels = group.of_kind(Kind::Sentinel).count() + 1;
             lines.push(format!(

@@ -90,7 +90,8 @@ struct Loading {
 
 impl Loading {
     fn apply(&mut self, directive: &Directive) -> Result<(), DirectiveError> {
-        let (name, source) = (directive.name(), directive.source);
+        let name = directive.name();
+        let source = directive.source;
         let args: Vec<&[u8]> = directive.args.iter().skip(1).map(Vec::as_slice).collect();
         match (directive.pass(), &*args) {
             (Pass::Globals, [value]) => self.global(&name, value),
@@ -100,7 +101,8 @@ impl Loading {
                 self.monitor(source, name_text(group), self.address(host, port)?, quorum)
             }
             (Pass::Members(_), [group, host, port, rest @ ..]) => {
-                let (group, address) = (name_text(group), self.address(host, port)?);
+                let group = name_text(group);
+                let address = self.address(host, port)?;
                 if self.is_saved_before(source, &group) {
                     return Ok(()); // the saved list of members is newer
                 }

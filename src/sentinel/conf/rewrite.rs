@@ -155,14 +155,16 @@ impl Assignment {
     fn of(args: &[Vec<u8>]) -> Option<Assignment> {
         match args {
             [name, value] => {
-                let (option, mut globals) = (GlobalOption::find(name)?, Globals::default());
+                let option = GlobalOption::find(name)?;
+                let mut globals = Globals::default();
                 let default = (option.show)(&globals);
                 (option.read)(&mut globals, value)?;
                 let value = (option.show)(&globals);
                 Some(Assignment { option: vec![option.name.into()], value, default })
             }
             [name, group, value] => {
-                let (option, mut options) = (GroupOption::find(name)?, Options::default());
+                let option = GroupOption::find(name)?;
+                let mut options = Options::default();
                 let default = (option.show)(&options);
                 (option.read)(&mut options, value)?;
                 let value = (option.show)(&options);

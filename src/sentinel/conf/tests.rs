@@ -159,7 +159,8 @@ const ODD: &[&[u8]] = &[
 #[test]
 fn every_option_and_group_name_survives_a_restart_whatever_its_bytes() {
     let mut machine = load("sentinel deny-scripts-reconfig no").expect("valid");
-    let (mut text, mut accepted) = (Vec::new(), 0);
+    let mut text = Vec::new();
+    let mut accepted = 0;
     for name in ODD {
         assert_eq!(name_bytes(&name_text(name)), *name);
         if !ask(&mut machine, &[b"monitor", name, b"10.0.0.1", b"1", b"1"]) {

@@ -73,7 +73,8 @@ impl Descriptors {
     /// The number of clients that fit, up to `maxclients`. Raises the process's limit if the system
     /// allows it.
     pub(in crate::server) fn clients_max(self, settings: &Settings) -> u32 {
-        let (wanted, others) = (settings.maxclients, self.reserved(settings));
+        let wanted = settings.maxclients;
+        let others = self.reserved(settings);
         // Each gateway client needs a socket to every peer whose release has no trunks.
         let links = u64::from(settings.has_gateway()) * self.links / LINKS_PER_PEER;
         let limit = raise_limit(u64::from(wanted) + others, SPARE + u64::from(wanted) * links);

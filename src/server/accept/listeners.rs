@@ -38,7 +38,8 @@ impl Listeners {
     ) -> Listeners {
         let descriptors = Descriptors::count(&server);
         let settings = server.settings.load_full();
-        let (wanted, possible) = (settings.maxclients, descriptors.clients_max(&settings));
+        let wanted = settings.maxclients;
+        let possible = descriptors.clients_max(&settings);
         if possible < wanted {
             let maxclients = possible.max(1);
             tracing::warn!(
@@ -115,7 +116,8 @@ impl Listeners {
             Some(service) => &mut self.tcp[service as usize],
         };
         group.closers.extend(listener.closer());
-        let (admitter, stop) = (self.admitter.clone(), group.stop.subscribe());
+        let admitter = self.admitter.clone();
+        let stop = group.stop.subscribe();
         if listener.service() == Some(Service::Http) {
             return self.http.serve(admitter, listener, stop);
         }

@@ -76,7 +76,8 @@ impl Admitter {
     /// of other nodes.
     pub(super) fn connect(&self, tls: bool) -> io::Result<Socket> {
         let (dialled, accepted, fd) = Socket::pair()?;
-        let (peer, local) = ("console:0".to_owned(), "console:0".to_owned());
+        let peer = "console:0".to_owned();
+        let local = "console:0".to_owned();
         let origin = Origin { peer, local, fd, unix_socket: true, tls, ..Origin::here() };
         let admitted = self.admit(&origin, self.capacity()).inspect_err(|_| self.count_rejection());
         admitted.map_err(|reply| io::Error::other(String::from_utf8_lossy(&reply[1..]).trim()))?;

@@ -166,7 +166,8 @@ impl Loader<'_> {
         }
         file.rewind().map_err(read)?;
         self.replay.restart();
-        (self.tracker, self.fingerprints) = (Tracker::default(), None);
+        self.tracker = Tracker::default();
+        self.fingerprints = None;
         let (rest, offset) = if is_rdb(&head) {
             let outcome = self.rdb(&file, size);
             if self.quit.load(Ordering::Acquire) {

@@ -38,7 +38,8 @@ pub(super) fn recorded_offset(directory: &AofDir) -> Option<u64> {
 impl Reports {
     /// Resets the state for a new AOF.
     pub(super) fn reset(&mut self) {
-        (self.stamp, self.record) = (None, None);
+        self.stamp = None;
+        self.record = None;
     }
 
     fn record(&mut self, directory: &AofDir, offset: u64) -> io::Result<()> {

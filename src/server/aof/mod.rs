@@ -56,7 +56,8 @@ impl AppendOnly {
     pub(super) fn start(server: &Arc<Server>, load: bool) -> io::Result<AppendOnly> {
         let directory = AofDir::of(&server.settings.load())?;
         let mut writer = Writer::new(Arc::clone(server), directory)?;
-        let (server, quit) = (Arc::clone(server), Arc::new(AtomicBool::new(false)));
+        let server = Arc::clone(server);
+        let quit = Arc::new(AtomicBool::new(false));
         let until = Arc::clone(&quit);
         let work = move || {
             if load {

@@ -121,7 +121,8 @@ impl Writer {
     /// Starts the snapshot for a base and records the log position. Returns `None` if another
     /// snapshot is running, the dataset is being replaced, or a long script is running.
     fn start_snapshot(&mut self, settings: &Settings) -> Option<RewriteStart> {
-        let (server, form) = (&self.server, base::form(settings));
+        let server = &self.server;
+        let form = base::form(settings);
         // Do not wait for a long script: this thread must keep writing the AOF.
         let ticket = self.queued.take();
         let Ok(alone) = server.keyspace.keyspace_lock().exclusive_unless_reserved() else {
@@ -157,7 +158,8 @@ impl Writer {
 
     /// Switches to a new incremental file at `start`. Returns the new file's sequence number.
     fn switch(&mut self, settings: &Settings, start: &RewriteStart) -> Result<u64, AofDirError> {
-        let (log, point) = (&self.server.log, start.point);
+        let log = &self.server.log;
+        let point = start.point;
         let stamp = start.stored.as_ref().map(|stored| stored.stamp);
         let open = self.open.as_mut().expect("there is a file to switch from");
         let old = open.manifest.increments.last().map(|part| self.dir.file(&part.name));
@@ -202,7 +204,8 @@ impl Writer {
             stop: Arc::clone(&stop),
         };
         self.rewrites += 1;
-        let (number, events) = (self.rewrites, self.sender.clone());
+        let number = self.rewrites;
+        let events = self.sender.clone();
         let work = move || drop(events.send(Event::Rewritten(number, job.run())));
         let thread = std::thread::Builder::new().name("aof-rewrite".to_owned()).spawn(work);
         let thread = thread.map_err(AofDirError::io("start a thread for", &temporary))?;
@@ -330,7 +333,8 @@ impl Writer {
             return Ok(());
         };
         open.manifest = manifest;
-        (open.other_bytes, open.incremental.earlier) = (written.bytes, vec![written.fingerprint]);
+        open.other_bytes = written.bytes;
+        open.incremental.earlier = vec![written.fingerprint];
         let size = written.bytes + open.incremental.output.end();
         aof.size.store(size, Ordering::Relaxed);
         aof.base_size.store(size, Ordering::Relaxed);

@@ -150,7 +150,8 @@ impl Writer {
         }
         // Notify the shard member first: a replica acknowledges as soon as the tracker wakes it.
         self.report_fsync(position);
-        let (log, durability) = (&self.server.log, &self.server.durability);
+        let log = &self.server.log;
+        let durability = &self.server.durability;
         let is_stale = |open: &Open| !open.incremental.follows(log);
         if self.open.as_ref().is_some_and(is_stale) {
             return;

@@ -254,7 +254,8 @@ impl Writer {
     /// Writes the pending part of the log and fsyncs it if due. Returns whether anything was
     /// written.
     fn turn(&mut self) -> bool {
-        let (server, settings) = (Arc::clone(&self.server), self.server.settings.load_full());
+        let server = Arc::clone(&self.server);
+        let settings = self.server.settings.load_full();
         self.report_policy(&settings);
         if self.is_backing_off() {
             return false;
@@ -262,7 +263,8 @@ impl Writer {
         self.gather();
         let Some(open) = &mut self.open else { return false };
         let now = unix_time();
-        let (before, (end, stamp)) = (open.incremental.written(), server.stamped_end());
+        let before = open.incremental.written();
+        let (end, stamp) = server.stamped_end();
         let form = WriteOptions { stamp, ..form(&settings, now, server.aof.phase()) };
         if settings.appendfsync != Fsync::Always {
             open.incremental.output.clear_sync_failure();

@@ -41,8 +41,8 @@ pub(super) fn start_if_wanted(server: &Arc<Server>, store: &Arc<Store>) {
     }
     let Some(shape) = autopilot::shape(&server.settings.load()) else { return };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let (thread, shared) =
-        (std::thread::Builder::new().name("autopilot".to_owned()), Arc::clone(server));
+    let thread = std::thread::Builder::new().name("autopilot".to_owned());
+    let shared = Arc::clone(server);
     let store = Arc::clone(store);
     let started = runtime.and_then(|runtime| {
         thread.spawn(move || tokio::task::LocalSet::new().block_on(&runtime, run(shared, store)))
@@ -63,7 +63,8 @@ async fn run(server: Arc<Server>, store: Arc<Store>) {
     let poller = Poller::new(peers);
     let mut driver = Driver { poller, sharer, pilot: Pilot::default(), started: Instant::now() };
     loop {
-        let (view, settings) = (views.load_full(), server.settings());
+        let view = views.load_full();
+        let settings = server.settings();
         let disk = write_problem(server.conditions.load());
         let pause = match autopilot::shape(&settings) {
             Some(shape) => driver.round(&server, &view, shape).await,
@@ -95,7 +96,8 @@ struct Driver {
 impl Driver {
     /// Runs one round, and returns the pause before the next.
     async fn round(&mut self, server: &Server, view: &ClusterView, shape: Shape) -> Duration {
-        let ((poll, copied), settings) = (self.poll(server, view).await, server.settings());
+        let (poll, copied) = self.poll(server, view).await;
+        let settings = server.settings();
         let timeouts = Timeouts {
             replace_after: Millis::from_secs(settings.autopilot_replace_after.into()),
             node_timeout: settings.cluster_node_timeout,
@@ -163,8 +165,8 @@ impl Driver {
             let payload = functions::write(&server.functions.sources(), false);
             encode_command(&[b"PEER", &b"FUNCTIONS"[..], &payload])
         } else {
-            let (token, step) =
-                (serde_json::to_vec(&order.token)?, serde_json::to_vec(&order.step)?);
+            let token = serde_json::to_vec(&order.token)?;
+            let step = serde_json::to_vec(&order.step)?;
             encode_command(&[b"PEER", &b"IF"[..], &token, &step])
         };
         let address = self.poller.addresses.get(&order.to).ok_or(io::ErrorKind::NotFound)?;
@@ -202,7 +204,8 @@ fn publish(server: &Server, shape: Shape, verdict: Verdict) {
     // Replace control characters: the reason may quote a peer, and becomes a line of INFO.
     let verdict = verdict.state.because(verdict.reason.replace(char::is_control, " "));
     if server.autopilot.publish(shape, &verdict) {
-        let (state, reason) = (verdict.state.name(), verdict.reason);
+        let state = verdict.state.name();
+        let reason = verdict.reason;
         match verdict.state {
             State::Blocked => tracing::warn!(state, reason, "autopilot needs an operator"),
             _ => tracing::info!(state, reason, "autopilot state changed"),

@@ -55,7 +55,8 @@ impl Peers {
             {
                 return io::Result::Ok((reply, stream));
             }
-            let (ip, is_tls) = (to.ip().to_string(), self.server.settings().dials_peers_with_tls());
+            let ip = to.ip().to_string();
+            let is_tls = self.server.settings().dials_peers_with_tls();
             let mut stream = self.dialer.dial_link(&ip, to.port(), limit, is_tls).await?;
             prove_secret(&self.server, None, &mut stream).await?;
             Ok((call(&mut stream, request, REPLY_MAX).await?, stream))

@@ -50,7 +50,8 @@ impl Seeds {
         for task in tasks {
             drop(timeout_at(deadline, task).await);
         }
-        let (mut all, mut unresolved) = (BTreeSet::new(), Vec::new());
+        let mut all = BTreeSet::new();
+        let mut unresolved = Vec::new();
         for ((host, _), lookup) in &self.0 {
             match &lookup.borrow().answer {
                 Some(Ok(addresses)) => all.extend(addresses),

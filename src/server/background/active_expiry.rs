@@ -126,7 +126,8 @@ mod tests {
         local.check("SET k v PX 1 => +OK");
         let begun = unix_time();
         while unix_time() < begun + Duration::from_millis(5) {}
-        let (mut sweep, long) = (ActiveExpiry::new(3), Duration::from_secs(60));
+        let mut sweep = ActiveExpiry::new(3);
+        let long = Duration::from_secs(60);
         for condition in
             [Condition::MANUAL_FAILOVER, Condition::SHUTTING_DOWN, Condition::PAUSE_ALL]
         {

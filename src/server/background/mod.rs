@@ -47,9 +47,12 @@ impl BackgroundThread {
         let thread =
             std::thread::Builder::new().name("background".to_owned()).spawn(move || {
                 let lane = server.lane(Lane::Background);
-                let (mut sweep, mut driver) = (ActiveExpiry::new(lane), EvictionDriver::default());
-                let (mut rng, mut is_full) = (Rng::from_entropy(), false);
-                let (mut shrinker, mut lost) = (Shrinker::default(), LostSlots::default());
+                let mut sweep = ActiveExpiry::new(lane);
+                let mut driver = EvictionDriver::default();
+                let mut rng = Rng::from_entropy();
+                let mut is_full = false;
+                let mut shrinker = Shrinker::default();
+                let mut lost = LostSlots::default();
                 let mut is_behind = false;
                 let mut thread_cache = ThreadCache::default();
                 let mut round = sweep.clock().read();
@@ -112,7 +115,8 @@ fn run_lazy_free(server: &Server, lost: &mut LostSlots, timeout: Duration) {
 /// holds a reservation, they are left for a later round, so that expiry and eviction continue.
 fn empty(server: &Server, lost: &mut LostSlots) -> Vec<Table> {
     let mut tables = Vec::new();
-    let (keyspace_lock, ticket) = (server.keyspace.keyspace_lock(), lost.ticket.take());
+    let keyspace_lock = server.keyspace.keyspace_lock();
+    let ticket = lost.ticket.take();
     while let Some(published) = server.cluster.as_ref().filter(|_| !lost.slots.is_empty()) {
         yield_core();
         // Once this lock is granted, every command that began while this node owned the slots has

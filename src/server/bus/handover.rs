@@ -44,7 +44,8 @@ impl Bus {
             acknowledged: replica.acknowledged,
         };
         let moved = server.stats.errors().into_iter().find(|(code, _)| code == "MOVED");
-        let (role, settings) = (server.replication.lock(), server.settings());
+        let role = server.replication.lock();
+        let settings = server.settings();
         Observation {
             serves_slots: self.serves_slots(),
             expects_replica: settings.has_autopilot() && settings.autopilot_replicas > 0,

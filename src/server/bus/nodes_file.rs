@@ -163,7 +163,8 @@ impl NodesFile {
     }
 
     fn replace(&mut self, text: &str, sync: bool) -> Result<(), NodesFileError> {
-        (self.tail, self.amended) = (None, None);
+        self.tail = None;
+        self.amended = None;
         // A new file is accessible only to its owner. A replacement keeps the old mode.
         let mode = fs::metadata(&self.path).map_or(0o600, |old| old.mode() & 0o777);
         let base = BaseFile::new(text.to_owned());

@@ -89,7 +89,8 @@ impl Bus {
                 }
                 Action::Deliver { message, shard } => self.deliver(&message, shard),
                 Action::ReplicateFrom { node, ip, port, old_data } => {
-                    let (expected, bus) = (ExpectedPrimary { node, ip, port }, self.sender.clone());
+                    let expected = ExpectedPrimary { node, ip, port };
+                    let bus = self.sender.clone();
                     self.order(Order::ReplicateFromNode(
                         ClusterPrimary { expected, bus },
                         old_data,

@@ -21,7 +21,8 @@ const VERIFY_TIME_MAX: Duration = Duration::from_millis(2);
 impl Bus {
     /// Passes an inbound connection to the state machine.
     pub(super) fn accepted(&mut self, connection: Connection, peer: Address) {
-        let (peer_ip, local_ip) = (ip_text(Ok(peer)), ip_text(connection.stream.local()));
+        let peer_ip = ip_text(Ok(peer));
+        let local_ip = ip_text(connection.stream.local());
         let is_tls = connection.protection.is_tls;
         if let Some(link) = self.adopt(connection, Direction::Inbound) {
             self.step(Input::Accepted { link, peer_ip, local_ip, is_tls });
@@ -36,8 +37,10 @@ impl Bus {
         ip: String,
         bus_port: u16,
     ) -> Input {
-        let (stream, is_tls) = (&connection.stream, connection.protection.is_tls);
-        let (peer_ip, local_ip) = (ip_text(stream.peer()), ip_text(stream.local()));
+        let stream = &connection.stream;
+        let is_tls = connection.protection.is_tls;
+        let peer_ip = ip_text(stream.peer());
+        let local_ip = ip_text(stream.local());
         let Some(link) = self.adopt(connection, Direction::Outbound) else {
             return Input::ConnectFailed { node };
         };

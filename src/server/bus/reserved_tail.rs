@@ -43,7 +43,8 @@ impl ReservedTail {
         if (sync && !self.is_durable) || !self.is_at(path)? {
             return Ok(false);
         }
-        let (number, place) = (self.number + 1, self.kept.other());
+        let number = self.number + 1;
+        let place = self.kept.other();
         let Some((offset, line)) = self.base.update_in_place(text, number, place) else {
             return Ok(false);
         };

@@ -32,8 +32,9 @@ impl WorkerContext {
         balancer: Balancer,
     ) -> WorkerContext {
         let caches = RefCell::new(WorkerCaches::new(worker.index));
-        let (worker, buffers, mail) =
-            (RefCell::new(worker), RefCell::default(), RefCell::default());
+        let worker = RefCell::new(worker);
+        let buffers = RefCell::default();
+        let mail = RefCell::default();
         WorkerContext {
             worker,
             replicator,

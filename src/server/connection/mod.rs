@@ -185,7 +185,8 @@ impl Connection {
         if self.suspended.is_some() {
             ready!(self.resume(cx));
         }
-        let (mut has_run, mut budget) = (false, LARGE_READS_MAX);
+        let mut has_run = false;
+        let mut budget = LARGE_READS_MAX;
         loop {
             self.released = false;
             self.read_mail(cx);
@@ -325,7 +326,8 @@ impl Connection {
             self.session.deliver(mail);
         }
         mail.shrink_to(MAIL_KEPT);
-        (self.runnable, self.held_up) = (true, false);
+        self.runnable = true;
+        self.held_up = false;
         if self.session.out().len() > before {
             self.record_activity();
         }

@@ -120,7 +120,8 @@ impl Connection {
     /// Whether the pending output exceeds `client-output-buffer-limit`.
     pub(super) fn is_over_output_limit(&mut self) -> bool {
         let pending = (self.pending() + self.session.out().len() + self.relayed.output) as u64;
-        let (context, client) = (&self.context, &self.session.client);
+        let context = &self.context;
+        let client = &self.session.client;
         let over = self.overdue.is_exceeded(pending, || {
             let mut worker = context.worker.borrow_mut();
             let limits = worker.settings().client_output_buffer_limit;

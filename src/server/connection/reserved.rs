@@ -44,7 +44,8 @@ pub(in crate::server) async fn serve(mut connection: Connection, permit: Permit)
     let is_over = tokio::time::timeout(TIME_LIMIT, proof).await;
     drop(permit);
     {
-        let (client, worker) = (&connection.session.client, connection.context.worker.borrow());
+        let client = &connection.session.client;
+        let worker = connection.context.worker.borrow();
         let counter = match client.has_proved_secret() || client.becomes_trunk() {
             true => &worker.server.stats.connections_received,
             false => &worker.server.stats.connections_rejected,

@@ -112,8 +112,8 @@ impl Connection {
     /// Whether the connection must be closed, because its output grows beyond the allowance.
     #[cold]
     pub(super) fn outgrows_allowance(&mut self) -> bool {
-        let (allowance, bytes) =
-            (self.exceeded_allowance(), (self.pending() + self.relayed.behind) as u64);
+        let allowance = self.exceeded_allowance();
+        let bytes = (self.pending() + self.relayed.behind) as u64;
         let Some(unsent) = &mut self.unsent else { return false };
         let is_protected = self.session.client.flags.contains(ClientFlags::NO_EVICT);
         // A client that has nearly caught up may get another large reply.

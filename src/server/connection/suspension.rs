@@ -19,8 +19,10 @@ impl Connection {
         let ended = coroutines.resume(suspended, &mut self.session, &mut worker);
         drop((worker, coroutines));
         let Some(progress) = ended else { return self.await_resumption(cx) };
-        (self.suspended, self.alarm) = (None, None);
-        (self.progress, self.runnable) = (progress, true);
+        self.suspended = None;
+        self.alarm = None;
+        self.progress = progress;
+        self.runnable = true;
         Poll::Ready(())
     }
 

@@ -75,7 +75,8 @@ fn load(server: &Server, settings: &Settings) -> Result<Users, LoadError> {
     let shown = path.display().to_string();
     let text = fs::read(path).and_then(text::decode);
     let text = text.map_err(|cause| LoadError::Open { path: shown.clone(), cause })?;
-    let (password, new) = (settings.requirepass.as_deref(), server.acl.new_users(settings));
+    let password = settings.requirepass.as_deref();
+    let new = server.acl.new_users(settings);
     Ok(server.acl.users().from_text(&text, &shown, password, new)?)
 }
 
@@ -145,7 +146,8 @@ pub(in crate::server) fn serve(
         AclRequest::Load => match load(server, &settings) {
             Ok(users) => {
                 let users = edit_overlay(server, |it| {
-                    let (in_force, spared) = (server.acl.users(), replication_user(&settings));
+                    let in_force = server.acl.users();
+                    let spared = replication_user(&settings);
                     let deletions = it.local_deletions(&in_force);
                     it.apply_to_loaded((&users, &in_force), &deletions, spared, server.acl.catalog)
                 });
@@ -159,7 +161,8 @@ pub(in crate::server) fn serve(
             }
         },
         AclRequest::Save => {
-            let (users, catalog) = (server.acl.users(), server.acl.catalog);
+            let users = server.acl.users();
+            let catalog = server.acl.catalog;
             let users = server.autopilot.overlay.load().own(&users, catalog);
             let save = move || answer_to(waiting, save(&users.to_text(catalog), &settings));
             return file_writer.submit(save);
@@ -182,8 +185,10 @@ pub(super) fn replace_users(
 ) {
     let before = server.acl.users();
     server.put_users(users);
-    let (users, own) = (server.acl.users(), waiting.as_ref().map(|waiting| waiting.client.id));
-    let (mut victims, mut restricted) = (Vec::new(), BTreeMap::new());
+    let users = server.acl.users();
+    let own = waiting.as_ref().map(|waiting| waiting.client.id);
+    let mut victims = Vec::new();
+    let mut restricted = BTreeMap::new();
     for client in server.clients.filter(|client| Some(client.id) != own) {
         let name = client.details.lock().user.clone();
         let Some(user) = users.get(&name) else {

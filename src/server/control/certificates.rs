@@ -155,7 +155,8 @@ impl Reloader {
             None => tls::install(None),
         }
         // Discard any running check for changed files, because it uses the previous settings.
-        (self.check, self.last_error) = (None, None);
+        self.check = None;
+        self.last_error = None;
         publish(server);
     }
 

@@ -86,8 +86,10 @@ fn load_sentinel(mut parts: Vec<Part>, path: Option<PathBuf>) -> Result<Loaded, 
     parts.insert(0, Part { origin: Origin::CommandLine, text: SENTINEL_DEFAULTS.to_vec() });
     let loaded = file::load_sentinel(&parts, &mut disk::open_included)?;
     let file = path.map(|path| ConfigFile { path, included: loaded.included });
-    let (save, replicaof) = (Vec::new(), None);
-    let (appendonly, cluster_enabled) = (false, false);
+    let save = Vec::new();
+    let replicaof = None;
+    let appendonly = false;
+    let cluster_enabled = false;
     // A sentinel stores no data, even if its file was copied from a server.
     let settings = Settings { save, appendonly, replicaof, cluster_enabled, ..loaded.settings };
     Ok(Loaded { settings, file, watched: Some(loaded.sentinel_lines) })

@@ -232,7 +232,8 @@ impl ControlLoop {
             return answer_to(waiting, Err(error));
         };
         let mut settings = Settings::clone(&self.server.settings.load());
-        let (users, catalog) = (self.server.acl.users(), self.server.acl.catalog);
+        let users = self.server.acl.users();
+        let catalog = self.server.acl.catalog;
         let overlay = self.server.autopilot.overlay.load_full();
         self.file_writer.submit(move || {
             swap_settings(&mut settings, &overlay.own_settings);

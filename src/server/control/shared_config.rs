@@ -28,7 +28,9 @@ pub(in crate::server) fn open(settings: &mut Settings) -> Result<(Arc<Store>, Op
 
 /// Applies the saved users, before the first client is accepted.
 pub(in crate::server) fn start(server: &Server, Opened { mut overlay, deletions }: Opened) {
-    let (settings, own, catalog) = (server.settings(), server.acl.users(), server.acl.catalog);
+    let settings = server.settings();
+    let own = server.acl.users();
+    let catalog = server.acl.catalog;
     server.conditions.set(Condition::USERS_UNCONFIRMED, settings.has_autopilot());
     let spared = replication_user(&settings);
     server.put_users(overlay.apply_to_loaded((&own, &own), &deletions, spared, catalog));
@@ -54,7 +56,8 @@ pub(super) fn apply(node: &mut ControlLoop, (document, _done): Update) {
     let server = Arc::clone(&node.server);
     let mut overlay = Overlay::clone(&server.autopilot.overlay.load());
     let previous = std::mem::replace(&mut overlay.document, document);
-    let (mut settings, before) = (Settings::clone(&server.settings()), server.acl.users());
+    let mut settings = Settings::clone(&server.settings());
+    let before = server.acl.users();
     overlay.apply_to_settings(&mut settings, &previous);
     let spared = replication_user(&settings);
     let users = overlay.apply_to_users(&before, &previous, spared, server.acl.catalog);
@@ -74,7 +77,8 @@ pub(super) fn apply(node: &mut ControlLoop, (document, _done): Update) {
 }
 
 fn publish(server: &Server, overlay: Overlay) {
-    let (settings, users) = (&overlay.invalid_settings, &overlay.invalid_users);
+    let settings = &overlay.invalid_settings;
+    let users = &overlay.invalid_users;
     if !settings.is_empty() || !users.is_empty() {
         tracing::warn!(?settings, ?users, "could not apply entries of the shared configuration");
     }

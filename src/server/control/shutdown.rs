@@ -167,7 +167,8 @@ impl ControlLoop {
         }
         let server = &self.server;
         let deadline = now + replica_timeout(server, ending.options);
-        (ending.stage, ending.began) = (Stage::Replicas { deadline }, now);
+        ending.stage = Stage::Replicas { deadline };
+        ending.began = now;
         ending.goal.store(server.log.end(), Ordering::Relaxed);
         // Pause writes from now on: they would be lost, or the replicas would never catch up.
         server.conditions.set(Condition::SHUTTING_DOWN, true);
@@ -288,7 +289,8 @@ impl ControlLoop {
         let saves = self.saves();
         let Some(ending) = &mut self.ending else { return true };
         ending.stage = Stage::Snapshot;
-        let (options, server) = (ending.options, Arc::clone(&self.server));
+        let options = ending.options;
+        let server = Arc::clone(&self.server);
         server.aof.set_flush(if options.force { Flush::Waived } else { Flush::Idle });
         if !saves {
             return false;

@@ -77,7 +77,8 @@ mod tests {
 
     /// How often each source was served when the `ready` sources always had work.
     fn served(ready: &[usize], times: u32) -> [u32; 3] {
-        let (mut turns, mut served) = (Scheduler::default(), [0; 3]);
+        let mut turns = Scheduler::default();
+        let mut served = [0; 3];
         for _ in 0..times {
             let source =
                 |whose| if ready.contains(&whose) { Poll::Ready(whose) } else { Poll::Pending };

@@ -164,7 +164,8 @@ mod tests {
     #[test]
     fn replacement_preserves_mode_and_symbolic_links() {
         let directory = tempfile::tempdir().expect("a directory");
-        let (file, link) = (directory.path().join("real"), directory.path().join("link"));
+        let file = directory.path().join("real");
+        let link = directory.path().join("link");
         fs::write(&file, "old").expect("writable");
         symlink("real", &link).expect("a link");
         for wanted in [0o640, 0o600, 0o444] {

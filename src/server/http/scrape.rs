@@ -47,7 +47,8 @@ async fn control_replies(server: &Server) -> ControlReplies {
 async fn sentinel_replies(server: &Server) -> SentinelReplies {
     let info = sentinel::Request::Info { before: Bytes::new() };
     let info = call(server, Request::Sentinel(info)).await;
-    let (primaries, mut groups) = (query(server, &[b"masters"]).await, Vec::new());
+    let primaries = query(server, &[b"masters"]).await;
+    let mut groups = Vec::new();
     for primary in primaries.items().unwrap_or_default() {
         let name = field_of(primary, "name").and_then(Value::text).unwrap_or_default();
         groups.push(GroupReplies {

@@ -124,7 +124,8 @@ impl Storage for HardStateFile {
         }
         self.is_failing = written.is_err();
         if written.is_ok() {
-            (self.exists, self.hard_state) = (true, hard_state.clone());
+            self.exists = true;
+            self.hard_state = hard_state.clone();
         }
         written.is_ok()
     }

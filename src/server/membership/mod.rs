@@ -37,7 +37,8 @@ pub(super) fn finish_step(member: MemberHandle<'_>, changes: RoleChanges, order:
 /// intact only if the AOF holds every acknowledged write. This function has the AOF fsynced,
 /// whatever `appendfsync` is.
 pub(super) fn final_hard_state(server: &Server) -> Option<HardState> {
-    let (member, aof) = (server.member()?, &server.aof);
+    let member = server.member()?;
+    let aof = &server.aof;
     let is_loading = server.conditions.load().contains(Condition::LOADING);
     if server.settings.load().appendonly && member.requires_quorum() && !is_loading {
         member.begin_shutdown();

@@ -29,7 +29,8 @@ impl StandaloneMember {
         replicator: &Replicator,
         file: HardStateFile,
     ) -> StandaloneMember {
-        let (server, replicator) = (Arc::clone(server), replicator.clone());
+        let server = Arc::clone(server);
+        let replicator = replicator.clone();
         let advertised = Advertised::open(unix_millis(), file.me, file.saved());
         let relay = Relay::new(file.me, file);
         let mut standalone = StandaloneMember { server, replicator, relay, advertised };

@@ -34,7 +34,8 @@ impl CompressionThread {
             compressor.compress_everything();
         }
         let stop = Arc::new(AtomicBool::new(false));
-        let (shared, stopped) = (Arc::clone(&compressor), Arc::clone(&stop));
+        let shared = Arc::clone(&compressor);
+        let stopped = Arc::clone(&stop);
         let builder = thread::Builder::new().name("compression".to_owned());
         let thread = builder.spawn(move || run(&shared, &stopped))?;
         Ok(CompressionThread { compressor, stop, thread })

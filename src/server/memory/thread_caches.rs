@@ -76,12 +76,13 @@ impl CacheBudget {
     /// Divides the budget. Called ten times a second, after a sample.
     pub(in crate::server) fn tick(&mut self, server: &Server) {
         self.ticks = self.ticks.wrapping_add(1);
-        let (maxmemory, workers) =
-            (server.settings.load().maxmemory, server.identity.worker_threads);
-        let (mut tcaches, mut share) = (usize::MAX, usize::MAX);
+        let maxmemory = server.settings.load().maxmemory;
+        let workers = server.identity.worker_threads;
+        let mut tcaches = usize::MAX;
+        let mut share = usize::MAX;
         if maxmemory > 0 {
-            let (budget, before) =
-                (tcache_budget(maxmemory, workers), TCACHES.load(Ordering::Relaxed));
+            let budget = tcache_budget(maxmemory, workers);
+            let before = TCACHES.load(Ordering::Relaxed);
             let may_grow = self.ticks.is_multiple_of(TICKS_PER_SECOND);
             tcaches = next_tcaches(before.min(workers), tcache_bytes(), budget, may_grow);
             share = usize::try_from(budget / 2).unwrap_or(usize::MAX) / workers;
@@ -118,7 +119,8 @@ pub(in crate::server) struct WorkerCaches {
 
 impl WorkerCaches {
     pub(in crate::server) fn new(worker: usize) -> WorkerCaches {
-        let (may_use_tcache, had_tcache) = (true, true);
+        let may_use_tcache = true;
+        let had_tcache = true;
         WorkerCaches { worker, may_use_tcache, had_tcache, pooled: 0, turns_left: 0, ticks: 0 }
     }
 
@@ -155,7 +157,8 @@ impl WorkerCaches {
                 sizes[1] = 0;
             }
         }
-        let (before, pooled) = (self.pooled as u64, sizes[0] + sizes[1]);
+        let before = self.pooled as u64;
+        let pooled = sizes[0] + sizes[1];
         if pooled != self.pooled {
             POOLED.fetch_add((pooled as u64).wrapping_sub(before), Ordering::Relaxed);
             self.pooled = pooled;

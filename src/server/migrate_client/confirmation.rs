@@ -42,7 +42,8 @@ pub(super) fn confirm(server: &Server, tenure: Tenure, timeout: Millis) -> bool 
     let origin = Origin { worker: usize::MAX, ..Origin::here() };
     let mailbox = Arc::new(ClientShared::new(NO_CLIENT, origin, Millis::ZERO));
     let waker = Waker::from(Arc::new(Unparker(std::thread::current())));
-    let (durability, ticket) = (&server.durability, Arc::as_ptr(&mailbox).addr() as u64);
+    let durability = &server.durability;
+    let ticket = Arc::as_ptr(&mailbox).addr() as u64;
     durability.enter(need, &mailbox, ticket);
     let began = Instant::now();
     let is_confirmed = loop {

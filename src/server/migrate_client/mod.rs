@@ -91,7 +91,8 @@ impl ConnectionPool {
         to: &MigrateTarget<'_>,
         requests: &[Vec<u8>],
     ) -> (Option<Connection>, MigrateOutcome) {
-        let (mut kept, mut may_retry) = (self.take(to), true);
+        let mut kept = self.take(to);
+        let mut may_retry = true;
         loop {
             let mut connection = match kept.take().map_or_else(|| connect(to), Ok) {
                 Ok(connection) => connection,
@@ -206,7 +207,8 @@ fn collect(
     greetings: usize,
     requests: usize,
 ) -> Result<MigrateOutcome, Broken> {
-    let (mut outcome, mut welcome) = (MigrateOutcome::default(), true);
+    let mut outcome = MigrateOutcome::default();
+    let mut welcome = true;
     for number in 0..greetings + requests {
         let answer = match read_line(&mut connection.socket, to.timeout.to_duration()) {
             Ok(answer) => answer,

@@ -97,7 +97,8 @@ impl ConnectionPool {
         batch: KeyBatch,
     ) -> MigrateOutcome {
         let KeyBatch { key, mut requests } = batch;
-        let (slot, tenure) = (Slot::of(&key), server.durability.tenure());
+        let slot = Slot::of(&key);
+        let tenure = server.durability.tenure();
         let resolved = self.resolve(server, &key, to.auth, to.timeout);
         let fenced = resolved.and_then(|()| self.fence(server, to, &key, tenure));
         let Fenced { mut connection, holds_fence } = match fenced {

@@ -67,10 +67,12 @@ fn pick(
         let is_flush = flushes.iter().any(|name| request.arg(0).eq_ignore_ascii_case(name));
         return if is_flush { Err(ChangeStreamError::Flushed) } else { Ok(()) };
     }
-    let (mut ours, mut others) = (false, false);
+    let mut ours = false;
+    let mut others = false;
     for index in keys::in_order(command, request) {
         let is_ours = slots.contains(Slot::of(request.arg(index)));
-        (ours, others) = (ours || is_ours, others || !is_ours);
+        ours = ours || is_ours;
+        others = others || !is_ours;
     }
     match (ours, others) {
         (true, false) => encode(out, request.args()),

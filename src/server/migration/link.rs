@@ -180,7 +180,8 @@ impl Link {
             bytes_total: batches.iter().map(|batch| batch.bytes).sum(),
             ..Progress::default()
         };
-        let (mut cursor, mut pace) = (None, Pace::default());
+        let mut cursor = None;
+        let mut pace = Pace::default();
         for batch in batches {
             while self.is_paused.get() {
                 self.wait_a_little(write).await?;

@@ -34,7 +34,8 @@ mod tests {
 
     #[test]
     fn delay_follows_the_rate_limit() {
-        let (mut pace, started_at) = (Pace::default(), Instant::now());
+        let mut pace = Pace::default();
+        let started_at = Instant::now();
         let mut now = started_at;
         for _ in 0..101 {
             now += pace.delay(now, 1000, 10_000);

@@ -98,7 +98,8 @@ mod tests {
 
     #[tokio::test]
     async fn many_names_wait_for_their_turn() {
-        let (names, tasks) = (Names::default(), tokio::task::LocalSet::new());
+        let names = Names::default();
+        let tasks = tokio::task::LocalSet::new();
         let look_up = |number| {
             let names = names.clone();
             tasks.spawn_local(async move { names.look_up(&format!("127.0.0.{number}")).await })

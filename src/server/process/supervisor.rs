@@ -81,7 +81,8 @@ impl Supervisor {
         }
         match self.phase {
             Phase::Starting | Phase::Serving if is_ending => {
-                (self.phase, self.asked) = (Phase::Ending, Millis::ZERO);
+                self.phase = Phase::Ending;
+                self.asked = Millis::ZERO;
                 self.notify("STATUS=Shutting down");
             }
             // The shutdown was cancelled.

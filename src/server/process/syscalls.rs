@@ -55,8 +55,10 @@ pub(in crate::server) fn time_since_input(socket: BorrowedFd<'_>) -> Option<Dura
     use std::os::fd::AsRawFd;
     // SAFETY: the structure consists of integers.
     let mut info: libc::tcp_info = unsafe { std::mem::zeroed() };
-    let (into, mut length) = (&raw mut info, size_of::<libc::tcp_info>() as libc::socklen_t);
-    let (socket, level) = (socket.as_raw_fd(), libc::IPPROTO_TCP);
+    let into = &raw mut info;
+    let mut length = size_of::<libc::tcp_info>() as libc::socklen_t;
+    let socket = socket.as_raw_fd();
+    let level = libc::IPPROTO_TCP;
     // SAFETY: `info` is valid for writes of `length` bytes, and both outlive the call.
     let failed =
         unsafe { libc::getsockopt(socket, level, libc::TCP_INFO, into.cast(), &raw mut length) };

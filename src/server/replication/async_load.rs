@@ -120,7 +120,8 @@ impl AsyncLoad {
         framing: Framing,
         mut on_progress: impl FnMut(&Body),
     ) -> Result<(Loaded, LoadingGuard), LinkError> {
-        let (mut body, mut content) = (Body::new(framing), Vec::new());
+        let mut body = Body::new(framing);
+        let mut content = Vec::new();
         loop {
             let taken = body.take(&wire.buffer, &mut content);
             wire.buffer.advance(taken.used);

@@ -24,7 +24,8 @@ impl ResyncBackoff {
             self.count = 0;
         }
         let seconds = PAUSE_MAX_SECS.min(1 << self.count.min(16));
-        (self.count, self.until) = (self.count + 1, now + Millis::from_secs(seconds));
+        self.count = self.count + 1;
+        self.until = now + Millis::from_secs(seconds);
         Duration::from_secs(seconds)
     }
 }
@@ -35,7 +36,8 @@ mod tests {
 
     #[test]
     fn pauses_grow_until_a_link_has_held() {
-        let (mut backoff, mut now) = (ResyncBackoff::default(), Millis::from_secs(1_000_000));
+        let mut backoff = ResyncBackoff::default();
+        let mut now = Millis::from_secs(1_000_000);
         let mut pauses = Vec::new();
         for _ in 0..11 {
             let pause = backoff.pause(now);

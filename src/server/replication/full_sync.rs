@@ -137,7 +137,8 @@ impl FullSyncs {
         }
         let (served, others) =
             std::mem::take(&mut state.waiting).into_iter().partition(|one| one.form == form);
-        (state.waiting, state.is_running) = (others, true);
+        state.waiting = others;
+        state.is_running = true;
         let copies = Arc::clone(self);
         let thread = std::thread::Builder::new().name("full-sync".to_owned());
         let spawned = thread.spawn(move || {
@@ -199,9 +200,11 @@ impl FullSyncs {
             let name = ReplId::random(rng);
             change_within(server, guard, Input::CreateBacklog { name, end: server.log.end() });
             let (end, log) = server.stored_log();
-            let (offset, db) = (end.offset, server.log.db().unwrap_or(0));
+            let offset = end.offset;
+            let db = server.log.db().unwrap_or(0);
             let role = server.replication.lock();
-            let (id, is_primary) = (role.identity.id, role.upstream.is_none());
+            let id = role.identity.id;
+            let is_primary = role.upstream.is_none();
             drop(role);
             if is_primary {
                 // New replicas do not know the stream's selected database, so the next write must

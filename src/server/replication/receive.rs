@@ -170,7 +170,8 @@ impl Wire {
         mut on_progress: impl FnMut(&Body),
     ) -> Result<Replacement, LinkError> {
         let mut received = Replacement::of(model)?;
-        let (mut body, mut content) = (Body::new(framing), Vec::new());
+        let mut body = Body::new(framing);
+        let mut content = Vec::new();
         let mut unsynced = 0;
         loop {
             let taken = body.take(&self.buffer, &mut content);

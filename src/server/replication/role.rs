@@ -33,7 +33,8 @@ pub(super) fn change(server: &Server, input: impl FnOnce(u64) -> Input) {
 
 /// Like [`change`], for a caller that already holds the exclusive lock.
 pub(super) fn change_within(server: &Server, _: &KeyspaceGuard<'_>, input: Input) {
-    let (now, mut actions) = (unix_millis(), Vec::new());
+    let now = unix_millis();
+    let mut actions = Vec::new();
     server.replication.lock().step(now, input, &mut actions);
     server.refresh_role(now);
     actions.into_iter().for_each(|action| perform(server, action));

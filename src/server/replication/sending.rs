@@ -47,7 +47,8 @@ pub(super) async fn send<S: AsyncWrite + Unpin>(
         if count == 0 {
             return Err(io::Error::from(io::ErrorKind::WriteZero).into());
         }
-        (taken, bytes) = (unix_millis(), &bytes[count..]);
+        taken = unix_millis();
+        bytes = &bytes[count..];
         server.stats.net_repl_out_bytes.fetch_add(count as u64, Ordering::Relaxed);
     }
     Ok(())

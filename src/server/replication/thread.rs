@@ -92,7 +92,8 @@ impl ReplicationLoop {
     async fn run(mut self, mut orders: UnboundedReceiver<Order>) {
         let mut ticks = tokio::time::interval(TICK);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        let (server, mut thread_cache) = (Arc::clone(&self.server), ThreadCache::default());
+        let server = Arc::clone(&self.server);
+        let mut thread_cache = ThreadCache::default();
         'turns: loop {
             let order = if server.replication.is_replica() {
                 let mut kept = std::pin::pin!(self.link.maintain());

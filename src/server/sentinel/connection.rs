@@ -75,7 +75,8 @@ async fn converse(
     let ip = |address: crate::server::net::Address| {
         address.ip().map(|ip| ip.to_string()).unwrap_or_default()
     };
-    let (local_ip, peer_ip) = (ip(stream.local()?), ip(stream.peer()?));
+    let local_ip = ip(stream.local()?);
+    let peer_ip = ip(stream.peer()?);
     let (reader, writer) = tokio::io::split(stream);
     drop(events.send(Input::Connected { connection: id, local_ip, peer_ip }).await);
     tokio::select! {
@@ -89,7 +90,8 @@ async fn read(
     mut stream: ReadHalf<Stream>,
     events: &Sender<Input>,
 ) -> io::Result<()> {
-    let (mut input, mut decoder) = (BytesMut::new(), ReplyDecoder::new());
+    let mut input = BytesMut::new();
+    let mut decoder = ReplyDecoder::new();
     loop {
         input.reserve(READ_BYTES);
         if stream.read_buf(&mut input).await? == 0 {

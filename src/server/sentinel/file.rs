@@ -104,7 +104,8 @@ impl StateFile {
             text = rewrite_one(&text, &Settings { loglevel, ..Settings::default() }, setting);
         }
         replace(path, &text, New::Private, true)?;
-        (self.text, self.log_level) = (text, None);
+        self.text = text;
+        self.log_level = None;
         Ok(())
     }
 }

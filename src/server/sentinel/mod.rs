@@ -171,7 +171,8 @@ impl SentinelDriver {
         match action {
             Action::Persist { .. } => unreachable!("`step` handles it, because it can fail"),
             Action::Connect { connection, host, port } => {
-                let (dialer, events) = (self.dialer.clone(), self.sender.clone());
+                let dialer = self.dialer.clone();
+                let events = self.sender.clone();
                 let handle =
                     ConnectionHandle::begin(connection, host, port, self.is_tls, dialer, events);
                 self.connections.insert(connection, handle);

@@ -86,7 +86,8 @@ pub(in crate::server) fn begin(
     if is_loading(server) || server.scripts.are_ending() {
         return None;
     }
-    let (settings, needs) = (server.settings(), RequiredVersion::default());
+    let settings = server.settings();
+    let needs = RequiredVersion::default();
     let clock = Clock::new(unix_millis(), server.keyspace.lru_mode());
     let encoder = || -> Box<dyn Encode> {
         match wanted.form {
@@ -105,7 +106,8 @@ pub(in crate::server) fn begin(
     progress.captured_bytes.store(0, Ordering::Relaxed);
     let functions = if wanted.functions { server.functions.sources() } else { Arc::default() };
     let has_extended_streams = any_extended();
-    let (_exemption, server) = (server.memory.exempt_snapshot(), Arc::clone(server));
+    let _exemption = server.memory.exempt_snapshot();
+    let server = Arc::clone(server);
     Some(Dataset { server, walk, needs, has_extended_streams, functions, _exemption })
 }
 
@@ -185,7 +187,8 @@ impl Dataset {
         let lane = lane.map(|lane| server.lane(lane));
         let progress = &server.persistence.progress;
         loop {
-            let (before, mut taken) = (walk.keys_done(), Ok(()));
+            let before = walk.keys_done();
+            let mut taken = Ok(());
             let advanced = walk.advance(&server.keyspace, lane, &mut |chunk| {
                 if taken.is_ok() {
                     taken = sink(chunk);

@@ -65,7 +65,8 @@ pub(in crate::server) fn load_for_aof(
     server: &Server,
     quit: &AtomicBool,
 ) -> Result<Option<File>, LoadError> {
-    let (resumes, keeps_expired) = (true, true);
+    let resumes = true;
+    let keeps_expired = true;
     load(
         server,
         SnapshotLoadOptions {
@@ -230,7 +231,8 @@ impl FileHost<'_> {
     /// Restores the replication ID and offset, if the file has them. Replicas that do a partial
     /// resync must receive deletions for the expired keys in `lapsed`.
     fn resume(&mut self, lapsed: Vec<(u8, Vec<u8>)>) {
-        let (server, mut rng) = (self.server, Rng::from_entropy());
+        let server = self.server;
+        let mut rng = Rng::from_entropy();
         let is_member = server.member().is_some_and(|member| member.requires_quorum());
         let stored = self.log.take().filter(|_| is_member);
         let point = match (self.repl_position, &stored) {

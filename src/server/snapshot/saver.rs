@@ -245,7 +245,9 @@ impl Saver {
 
     fn begin(&mut self, server: &Arc<Server>, purpose: Purpose) {
         let stop = Arc::new(AtomicBool::new(false));
-        let (shared, stopped, ended) = (Arc::clone(server), Arc::clone(&stop), self.ended.clone());
+        let shared = Arc::clone(server);
+        let stopped = Arc::clone(&stop);
+        let ended = self.ended.clone();
         {
             let mut saves = server.persistence.saves.lock();
             saves.began = Some(unix_millis());
@@ -331,7 +333,8 @@ fn record_result(server: &Server, purpose: &Purpose, ending: &Result<Saved, Save
         Ok(saved) => {
             saves.last_saved = unix_millis();
             saves.last_captured_bytes = saved.captured_bytes;
-            (saves.last_failed, saves.failures) = (false, 0);
+            saves.last_failed = false;
+            saves.failures = 0;
             server.persistence.record_saved(saved.changes);
             let off_since = Millis(server.aof.off_since.load(Ordering::Relaxed));
             if began.is_some_and(|began| began > off_since) {

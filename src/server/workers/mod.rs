@@ -120,7 +120,8 @@ async fn run(context: Rc<WorkerContext>, mut orders: UnboundedReceiver<Order>) {
 /// Does a worker's periodic work.
 async fn tick(context: Rc<WorkerContext>) {
     let mut ticks = tokio::time::interval(TICK_EVERY.to_duration());
-    let (mut thread_cache, runtime) = (ThreadCache::default(), Handle::current().metrics());
+    let mut thread_cache = ThreadCache::default();
+    let runtime = Handle::current().metrics();
     loop {
         ticks.tick().await;
         context.worker.borrow_mut().clock.resync();
@@ -129,7 +130,8 @@ async fn tick(context: Rc<WorkerContext>) {
         context.balancer.tick(busy);
         context.sampler.tick();
         context.gateways.tick(&context);
-        let (stats, (user, system)) = (context.balancer.stats(), thread_cpu_micros());
+        let stats = context.balancer.stats();
+        let (user, system) = thread_cpu_micros();
         stats.busy_micros.store(busy.as_micros() as u64, Ordering::Relaxed);
         stats.ticked_at.store(unix_millis().0, Ordering::Relaxed);
         stats.cpu_user_micros.store(user, Ordering::Relaxed);

@@ -326,7 +326,8 @@ impl Member {
         let (State::Follower { term, .. }, Some(entry)) = (&self.state, &self.entry) else {
             return false;
         };
-        let (term, lists) = (*term, &entry.lists);
+        let term = *term;
+        let lists = &entry.lists;
         let mut replicas = lists.members();
         replicas.retain(|id| *id != term.leader && !self.has_failed(*id));
         let is_useful = self.environment.has_primary

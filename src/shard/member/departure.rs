@@ -33,9 +33,12 @@ impl Member {
         self.exit_group(Exit::Left);
         self.forget_log();
         self.links = Links::default();
-        (self.me, self.environment.departure) = (me, None);
-        (self.upstream, self.environment.primary) = (Upstream::BetweenShards, None);
-        (self.keeps_leading, self.has_pending_transfer) = (false, false);
+        self.me = me;
+        self.environment.departure = None;
+        self.upstream = Upstream::BetweenShards;
+        self.environment.primary = None;
+        self.keeps_leading = false;
+        self.has_pending_transfer = false;
         out.has_left = true;
     }
 
@@ -53,8 +56,10 @@ impl Member {
             group.remember(FormerGroup { id, exit, voted_term: *voted_term });
         }
         self.hard_state.leave(exit);
-        (self.seen.generation, self.seen.log_generation) = (0, 0);
-        (self.has_foreign_primary, self.ended_by) = (false, None);
+        self.seen.generation = 0;
+        self.seen.log_generation = 0;
+        self.has_foreign_primary = false;
+        self.ended_by = None;
     }
 
     /// Handles the entry that ends the guarantee.

@@ -97,7 +97,8 @@ impl Member {
         reply: HandshakeReply,
         is_identified: bool,
     ) -> Result<Option<Exit>, PrimaryRejected> {
-        let (groups, mine) = (reply.groups(), self.hard_state.group.active());
+        let groups = reply.groups();
+        let mine = self.hard_state.group.active();
         if groups.exit == Some(Exit::Ended) {
             return Ok(mine.map(|_| Exit::Ended));
         }
@@ -132,8 +133,11 @@ impl Member {
 
     pub(super) fn follow_without_guarantee(&mut self, exit: Exit) {
         self.exit_group(exit);
-        (self.entry, self.is_intact) = (None, false);
-        (self.state, self.upstream, self.is_primary_named) = (State::Idle, Upstream::Linked, false);
+        self.entry = None;
+        self.is_intact = false;
+        self.state = State::Idle;
+        self.upstream = Upstream::Linked;
+        self.is_primary_named = false;
     }
 
     /// Joins the primary's group. If the node was in that group before, its old vote applies again.
@@ -172,8 +176,10 @@ impl Member {
         self.state = State::Follower { term, goal };
         self.hard_state.mark.take_if(|mark| self.marks.is_spent(mark));
         self.upstream = Upstream::Linked;
-        (self.keeps_leading, self.has_pending_transfer) = (false, false);
-        (self.is_primary_named, self.ended_by) = (false, None);
+        self.keeps_leading = false;
+        self.has_pending_transfer = false;
+        self.is_primary_named = false;
+        self.ended_by = None;
         Ok(())
     }
 
@@ -196,7 +202,8 @@ impl Member {
         let own = &mut self.hard_state.group;
         if is_past {
             if entry.group.is_some_and(|it| it.is_active && Some(it.id) != own.id()) {
-                (self.entry, self.is_intact) = (None, false);
+                self.entry = None;
+                self.is_intact = false;
                 return;
             }
         } else if entry.lists.is_off() {
@@ -309,7 +316,8 @@ impl Member {
     pub(super) fn resume_intact(&mut self, state: LogState, term_end: u64) {
         if matches!(self.state, State::Idle) {
             self.adopt_log_state(state);
-            (self.is_intact, self.term_end) = (self.entry.is_some(), Some(term_end));
+            self.is_intact = self.entry.is_some();
+            self.term_end = Some(term_end);
             self.marks.set_valid(self.is_intact);
         }
     }
@@ -338,7 +346,9 @@ impl Member {
         if matches!(self.state, State::Candidate(_)) {
             self.state = State::Idle;
         }
-        (self.entry, self.is_intact, self.term_end) = (None, false, None);
+        self.entry = None;
+        self.is_intact = false;
+        self.term_end = None;
         self.marks.take_unconfirmed();
         self.slots.restore(None);
     }

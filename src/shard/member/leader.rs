@@ -46,7 +46,8 @@ impl Member {
         let Some(lists) = candidacy.lists.clone().filter(|_| self.is_elected()) else {
             return false;
         };
-        let (term, is_first) = (candidacy.term, candidacy.quorum == Quorum::None);
+        let term = candidacy.term;
+        let is_first = candidacy.quorum == Quorum::None;
         if is_first && self.marks.is_shutting_down() {
             return false; // the shutdown has no mark for this term, so the node would be recovering
         }
@@ -56,8 +57,11 @@ impl Member {
             tracing::info!(term = term.number, votes = candidacy.votes.len(), "shard election won");
         }
         self.state = State::Leader(Leadership::new(term, is_first));
-        (self.is_intact, self.keeps_leading, self.term_end) = (true, true, None);
-        (self.has_pending_transfer, self.ended_by) = (false, None);
+        self.is_intact = true;
+        self.keeps_leading = true;
+        self.term_end = None;
+        self.has_pending_transfer = false;
+        self.ended_by = None;
         self.links = Links::default();
         // Prefer the log's group: the node may have crashed before it saved the group's activation.
         let in_log = self.entry.as_ref().and_then(|entry| entry.group);

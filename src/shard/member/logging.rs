@@ -36,13 +36,15 @@ impl Logged {
         group: Option<GroupId>,
         guarantee: &str,
     ) {
-        let (term, list) = (entry.term.number, &entry.lists.current);
+        let term = entry.term.number;
+        let list = &entry.lists.current;
         if list.members.is_empty() {
             return; // the guarantee is still starting
         }
         if *list != self.list {
             let before = &self.list.members;
-            let (added, removed) = (only_in(&list.members, before), only_in(before, &list.members));
+            let added = only_in(&list.members, before);
+            let removed = only_in(before, &list.members);
             info!(
                 term,
                 members = list.members.len(),
@@ -77,7 +79,8 @@ impl Logged {
         let Some(problem) = problem else { return };
         let (name, since, is_logged) = self.problem.get_or_insert((problem.name(), now, false));
         if !*is_logged && now.since(*since) >= PROBLEM_LOGGED_AFTER {
-            let (reason, remedy) = (problem.reason(), problem.remedy(is_cluster));
+            let reason = problem.reason();
+            let remedy = problem.remedy(is_cluster);
             warn!(problem = *name, reason, remedy, "durability guarantee is not fully in force");
             *is_logged = true;
         }

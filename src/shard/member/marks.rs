@@ -118,12 +118,14 @@ impl Marks {
 
     /// Records that the data file no longer stands for this node's log.
     pub fn disown_data_file(&mut self) {
-        (self.unconfirmed, self.is_valid) = (None, false);
+        self.unconfirmed = None;
+        self.is_valid = false;
     }
 
     /// Records that a full sync has replaced the dataset, of which nothing is fsynced yet.
     pub fn on_data_replaced(&mut self) {
-        (self.synced, self.goal) = (None, None);
+        self.synced = None;
+        self.goal = None;
     }
 }
 
@@ -137,7 +139,8 @@ impl Marks {
 
     /// Records an fsync up to `offset` under `appendfsync always`.
     pub fn on_fsynced(&mut self, offset: u64) {
-        (self.is_always, self.synced) = (true, Some(offset));
+        self.is_always = true;
+        self.synced = Some(offset);
     }
 
     /// Records that the append-only file is off, or is no longer fsynced after every write.

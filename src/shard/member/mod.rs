@@ -195,7 +195,8 @@ impl Member {
 
     /// Handles one input. Only [`drive`](super::drive) calls this.
     pub(super) fn step(&mut self, now: Millis, input: Input, log: &mut dyn Log) -> Output {
-        let (end, mut output) = (log.end(), Output::default());
+        let end = log.end();
+        let mut output = Output::default();
         let out = &mut output;
         if now < self.now {
             self.rewind(now);
@@ -226,7 +227,8 @@ impl Member {
         self.with_marks(log.end(), Marks::update);
         self.assert_invariants(&out.messages);
         self.log_changes();
-        let (report, departure) = (self.report(), self.environment.departure);
+        let report = self.report();
+        let departure = self.environment.departure;
         let problem = report.as_ref().and_then(|report| report.problem.as_ref());
         self.logged.log_problem(now, problem, self.environment.is_cluster);
         Output {
@@ -331,7 +333,8 @@ impl Member {
         self.keeps_leading &= is_primary;
         if is_primary {
             self.upstream = Upstream::Unlinked;
-            (self.has_foreign_primary, self.holds_commit) = (false, false);
+            self.has_foreign_primary = false;
+            self.holds_commit = false;
         }
     }
 

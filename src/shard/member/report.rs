@@ -235,7 +235,8 @@ impl Member {
         let missing = self.missing_voters();
         let missing: Vec<String> = missing.iter().map(|id| format!("{id} {}", why(id))).collect();
         let own = if self.is_intact { "" } else { ", has lost data itself" };
-        let (has, missing) = (candidacy.votes.len(), missing.join(", "));
+        let has = candidacy.votes.len();
+        let missing = missing.join(", ");
         Some(format!("has {has} shard votes{own}; missing: {missing}"))
     }
 }

@@ -49,7 +49,8 @@ impl Member {
             }
             return;
         }
-        let (now, end) = (self.now, log.end());
+        let now = self.now;
+        let end = log.end();
         match kind {
             MessageKind::RequestVote { term, position, is_forced } if term.leader == from => {
                 self.see(Some(term), position);
@@ -67,7 +68,8 @@ impl Member {
             MessageKind::TransferLeadership
                 if self.entry.is_some() && !self.environment.is_primary =>
             {
-                (self.backoff_until, self.has_pending_transfer) = (now, true);
+                self.backoff_until = now;
+                self.has_pending_transfer = true;
                 out.start_failover = true;
             }
             // The candidate for which this leader was holding off has given up. If it now has
@@ -119,10 +121,12 @@ impl Member {
     /// a handshake. The node may have cast it since it left, so the reply `gone` does not name it.
     fn report_later_vote(&self, request: &ShardMessage) -> Option<MessageKind> {
         let MessageKind::RequestVote { term, position, .. } = request.kind else { return None };
-        let (groups, voted_term) = (&self.hard_state.group, self.hard_state.voted_term);
+        let groups = &self.hard_state.group;
+        let voted_term = self.hard_state.voted_term;
         let may_return = groups.active().is_none() && groups.former(request.group).is_some();
         let applies = may_return && position.term.is_none() && voted_term > Some(term);
-        let (position, is_intact) = (LogPosition::default(), false);
+        let position = LogPosition::default();
+        let is_intact = false;
         applies.then_some(MessageKind::VoteRejected { term, voted_term, position, is_intact })
     }
 
@@ -271,7 +275,8 @@ impl Member {
         end: u64,
     ) -> Option<HandshakeReply> {
         let version = identity.version.min(self.version);
-        let (theirs, own) = (identity.group.and_then(Group::active), &self.hard_state.group);
+        let theirs = identity.group.and_then(Group::active);
+        let own = &self.hard_state.group;
         // A node with the guarantee configured but no term yet cannot have the data of the
         // replica's group, so it answers like a node that has left that group.
         let is_new = self.environment.wanted > 0 && self.hard_state.voted_term.is_none();
@@ -304,7 +309,8 @@ impl Member {
 
     /// Handles the vote that a replica reports. Returns whether the replica may connect.
     fn admit(&mut self, now: Millis, from: NodeId, vote: Option<Term>, is_trusted: bool) -> bool {
-        let (credible, is_known) = (self.credible(now, vote), self.knows(from));
+        let credible = self.credible(now, vote);
+        let is_known = self.knows(from);
         let number = credible.map_or(0, |vote| vote.number);
         let State::Leader(leadership) = &mut self.state else {
             // Without a leader the report forces nothing: the next term is merely higher.

@@ -99,7 +99,8 @@ impl SlotLog {
         is_guaranteed: bool,
     ) -> SlotStatus {
         let state = self.state.clone().filter(|state| Some(state.group) == group);
-        let (handled, committed) = (self.handled, self.committed);
+        let handled = self.handled;
+        let committed = self.committed;
         SlotStatus { state, term, is_guaranteed, handled, committed }
     }
 }

@@ -26,7 +26,8 @@ fn foreign(number: u64) -> TransferId {
 }
 
 fn release(slots: SlotSet) -> Release {
-    let (job, target_log) = (Some(hex('7')), Some(hex('2')));
+    let job = Some(hex('7'));
+    let target_log = Some(hex('2'));
     Release { job, slots, target: hex('b'), target_log, epoch: ConfigEpoch(3) }
 }
 
@@ -52,7 +53,8 @@ fn released_slots_are_held_but_not_owned_until_the_transfer_is_closed() {
     assert_eq!((open.held(), &open.owned), (slots(0..100), &slots(10..100)));
     assert_eq!(open.lowest_open(term(2)), id);
 
-    let (finish, reclaim) = (SlotEntry::Finish(id), SlotEntry::Reclaim(id));
+    let finish = SlotEntry::Finish(id);
+    let reclaim = SlotEntry::Reclaim(id);
     let finished = state_after(&[released.clone(), finish.clone(), reclaim.clone()]);
     assert_eq!((finished.held(), &finished.given_away), (slots(10..100), &slots(0..10)));
     assert!(finished.lowest_open(term(1)) > id);

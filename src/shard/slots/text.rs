@@ -70,7 +70,8 @@ impl FromStr for TransferId {
 
 impl Display for Release {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (job, slots) = (format_optional(self.job), Ranges(&self.slots));
+        let job = format_optional(self.job);
+        let slots = Ranges(&self.slots);
         let target_log = format_optional(self.target_log);
         write!(f, "{job} {slots} {} {target_log} {}", self.target, self.epoch)
     }
@@ -78,7 +79,8 @@ impl Display for Release {
 
 impl Display for Acquisition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (job, slots) = (format_optional(self.job), Ranges(&self.slots));
+        let job = format_optional(self.job);
+        let slots = Ranges(&self.slots);
         write!(f, "{job} {slots} {} {}", self.source, self.epoch)
     }
 }
@@ -106,7 +108,8 @@ impl<'a> Fields<'a> {
 
     /// Reads ranges. They must ascend, which bounds the work.
     fn slots(&mut self) -> Result<SlotSet, ParseError> {
-        let (mut slots, mut end) = (SlotSet::empty(), None);
+        let mut slots = SlotSet::empty();
+        let mut end = None;
         for range in self.list()? {
             let (first, last) = range.split_once('-').ok_or(ParseError)?;
             let (first, last) = (parse_slot(first)?, parse_slot(last)?);
@@ -233,7 +236,8 @@ impl FromStr for SlotEntry {
 /// The form for snapshots: six fixed fields, then any number of records that begin with a tag.
 impl Display for SlotState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (owned, given_away) = (Ranges(&self.owned), Ranges(&self.given_away));
+        let owned = Ranges(&self.owned);
+        let given_away = Ranges(&self.given_away);
         write!(f, "{} {} ", self.id, self.group)?;
         write!(f, "{owned} {given_away} {} {}", OpenSlots(&self.open), self.transfers)?;
         for (id, release) in &self.releases {

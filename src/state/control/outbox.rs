@@ -102,7 +102,8 @@ impl Outbox {
     /// Takes the next messages, oldest first, and wakes some waiting publishers if there is space.
     pub fn poll_take(&self, cx: &Context<'_>) -> Poll<Vec<Published>> {
         let mut inner = self.inner.lock();
-        let (mut taken, mut bytes) = (Vec::new(), 0);
+        let mut taken = Vec::new();
+        let mut bytes = 0;
         while bytes < TURN_BYTES
             && let Some(message) = inner.messages.pop_front()
         {
@@ -156,9 +157,11 @@ mod tests {
 
     #[test]
     fn fast_publisher_waits_and_no_message_is_lost() {
-        let (outbox, cx) = (Outbox::default(), &Context::from_waker(Waker::noop()));
+        let outbox = Outbox::default();
+        let cx = &Context::from_waker(Waker::noop());
         let clients: Vec<_> = (0..100).map(client).collect();
-        let (mut posted, mut taken) = (0, 0);
+        let mut posted = 0;
+        let mut taken = 0;
         let mut waiting: BTreeSet<u64> = BTreeSet::new();
         for round in 0..2000 {
             for client in &clients {

@@ -167,7 +167,8 @@ mod tests {
 
     #[test]
     fn sample_replaces_the_estimate_at_the_start_and_without_accounting() {
-        let (mut corrector, exempt) = (Corrector::default(), Exempt { max: 10 * MB, ..NONE });
+        let mut corrector = Corrector::default();
+        let exempt = Exempt { max: 10 * MB, ..NONE };
         assert_eq!(corrector.step(Millis(0), sample(200 * MB, exempt)).estimate, 190 * MB);
         let unmeasured = Sample { estimate: None, ..sample(300 * MB, exempt) };
         assert_eq!(corrector.step(Millis(1), unmeasured).estimate, 290 * MB);

@@ -112,7 +112,8 @@ pub struct Recorder<'a> {
 impl Recorder<'_> {
     /// Records a command. Its keys share its cost equally.
     pub fn record(&mut self, keys: &[Key<'_>], cost: Cost) {
-        let (options, (tally, rng)) = (self.options, &mut *self.lane);
+        let options = self.options;
+        let (tally, rng) = &mut *self.lane;
         tally.all.add(cost);
         let Some(first) = keys.first() else { return };
         if options.slots.as_ref().is_some_and(|slots| !slots.contains(first.slot)) {
@@ -166,7 +167,8 @@ impl HotKeys {
         }
         let mut rng = Rng::from_seed(start.time.0);
         let lane = |_| CachePadded(Mutex::new((Tally::default(), rng.fork())));
-        let (end, lanes) = (Mutex::default(), (0..lanes).map(lane).collect());
+        let end = Mutex::default();
+        let lanes = (0..lanes).map(lane).collect();
         self.latest.store(Some(Arc::new(Tracking { options, start, end, lanes })));
         self.is_running.store(true, Ordering::Relaxed);
         true

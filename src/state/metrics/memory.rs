@@ -149,7 +149,8 @@ impl MemorySampler {
         let mut latest = self.latest.lock();
         let accounting = server.keyspace.accounting();
         for attempt in 1..=ATTEMPTS {
-            let (exempt, estimate) = (Exempt::of(server, now), accounting.raw_estimate());
+            let exempt = Exempt::of(server, now);
+            let estimate = accounting.raw_estimate();
             *latest = read(&latest);
             if estimate.abs_diff(accounting.raw_estimate()) <= MOVED_MAX || attempt == ATTEMPTS {
                 let sample = Sample {

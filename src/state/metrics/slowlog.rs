@@ -98,7 +98,8 @@ mod tests {
     use super::*;
 
     fn entry(micros: u64) -> SlowEntry {
-        let (peer, client_name) = (String::new(), Vec::new());
+        let peer = String::new();
+        let client_name = Vec::new();
         SlowEntry { id: 0, unix_seconds: 0, micros, args: Vec::new(), peer, client_name }
     }
 

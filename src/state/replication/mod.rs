@@ -80,7 +80,8 @@ impl Server {
     /// exclusive lock, so that the change applies to whole batches.
     pub fn log_if_wanted(&self) {
         let settings = self.settings.load();
-        let (has_file, is_awaited) = (settings.appendonly, settings.min_replicas_to_ack > 0);
+        let has_file = settings.appendonly;
+        let is_awaited = settings.min_replicas_to_ack > 0;
         let is_wanted = is_awaited || self.exports.load(Ordering::Acquire) > 0;
         let logging = self.replication.lock().logging(has_file, is_wanted);
         self.log.set_logging(logging);

@@ -128,7 +128,8 @@ impl WriterQueue {
             log.set_limit(limit, inner.credit.is_some());
             return None;
         }
-        let (client, is_granted) = (Arc::clone(client), AtomicBool::new(false));
+        let client = Arc::clone(client);
+        let is_granted = AtomicBool::new(false);
         let turn = Arc::new(WriteTurn { client, estimate, since: now, is_granted });
         inner.waiting.push_back(Arc::downgrade(&turn));
         let senders = std::mem::take(&mut inner.senders);
@@ -236,7 +237,8 @@ fn grant(inner: &mut Inner, available: u64, now: Millis) -> Vec<Arc<WriteTurn>> 
     let mut turns = Vec::new();
     waiting.retain(|entry| {
         let Some(turn) = entry.upgrade() else { return false };
-        let (bytes, is_unmeasured) = (turn.estimate.bytes(), turn.estimate.excess.is_none());
+        let bytes = turn.estimate.bytes();
+        let is_unmeasured = turn.estimate.excess.is_none();
         let spare_left = spare.saturating_sub_unsigned(bytes);
         if (available == 0 && spare_left < 0)
             || (is_unmeasured && unmeasured >= unmeasured_max)

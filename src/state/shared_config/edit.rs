@@ -110,7 +110,8 @@ impl Edit {
         users: &Users,
         base: &Base<'_>,
     ) -> Result<Value, String> {
-        let (args, catalog) = (&self.args.0, base.new.catalog);
+        let args = &self.args.0;
+        let catalog = base.new.catalog;
         let mut share = |users: &Users, name: &[u8]| {
             if name == replication_user(base.settings) {
                 return Err("ERR The replication user cannot be shared: change it on each node's \
@@ -173,14 +174,15 @@ mod tests {
     #[test]
     fn revoked_author_cannot_edit_on_a_node_that_lags() {
         let catalog = &crate::commands::Table::get().catalog;
-        let (settings, users) = (&Settings::default(), &Users::new(catalog));
+        let settings = &Settings::default();
+        let users = &Users::new(catalog);
         let new = NewUsers { catalog, all_channels: false };
-        let (base, mut newest) =
-            (Base { settings, users, new, is_admin: |_| true }, Document::default());
+        let base = Base { settings, users, new, is_admin: |_| true };
+        let mut newest = Document::default();
         newest.set_user("eve".to_owned(), None);
         for author in ["eve", "ann"] {
-            let (args, checked_under) =
-                (Secrets(vec![b"eve".into(), b"on".into()]), Arc::default());
+            let args = Secrets(vec![b"eve".into(), b"on".into()]);
+            let checked_under = Arc::default();
             let edit = Edit { verb: Verb::SetUser, args, author: author.into(), checked_under };
             assert_eq!(edit.apply(newest.clone(), &base).is_ok(), author == "ann");
         }

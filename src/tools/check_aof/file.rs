@@ -46,7 +46,8 @@ struct End {
 impl Checker<'_> {
     pub(super) fn file(&mut self, name: &Name<'_>) -> Result<Verdict, Stop> {
         let mut file = File::options().read(true).write(true).open(name.path).map_err(|error| {
-            let (path, reason) = (name.path.display(), system_text(&error));
+            let path = name.path.display();
+            let reason = system_text(&error);
             Stop::Invalid(format!("Cannot open file {path}: {reason}, aborting..."))
         })?;
         let size = file.metadata()?.len();
@@ -78,7 +79,9 @@ impl Checker<'_> {
             writeln!(self.out, "Truncate nothing in AOF {} to timestamp {time}", name.shown)?;
             return Ok(Verdict::Valid);
         }
-        let (shown, good, line) = (name.shown, end.good, self.lines);
+        let shown = name.shown;
+        let good = end.good;
+        let line = self.lines;
         writeln!(
             self.out,
             "AOF analyzed: filename={shown}, size={size}, ok_up_to={good}, \
@@ -96,8 +99,9 @@ impl Checker<'_> {
         let path = name.path.display();
         let (mut last_read, mut first_line) = (0, self.lines);
         loop {
-            let (at, safe, sealed) =
-                (scanner.offset(), scanner.truncation_point(), scanner.sealed());
+            let at = scanner.offset();
+            let safe = scanner.truncation_point();
+            let sealed = scanner.sealed();
             let was_open = scanner.is_in_transaction();
             let item = match scanner.next_item() {
                 Ok(None) => break,
@@ -194,7 +198,8 @@ impl Checker<'_> {
         size: u64,
         good: u64,
     ) -> Result<Verdict, Stop> {
-        let (shown, diff) = (name.shown, size - good);
+        let shown = name.shown;
+        let diff = size - good;
         if !name.is_last {
             let reason = "because it is not the last file";
             return Err(Stop::Invalid(format!("Failed to truncate AOF {shown} {reason}")));
@@ -220,7 +225,8 @@ impl Checker<'_> {
         file: &File,
         good: u64,
     ) -> Result<Verdict, Stop> {
-        let (path, time) = (name.path.display(), self.mode.until.unwrap_or_default());
+        let path = name.path.display();
+        let time = self.mode.until.unwrap_or_default();
         if good == 0 {
             let what = format!("has nothing before timestamp {time}, aborting...");
             return Err(Stop::Invalid(format!("AOF {path} {what}")));
@@ -276,7 +282,8 @@ impl Checker<'_> {
         let out = &mut self.out;
         match outcome {
             Ok(outcome) => {
-                let (bytes, keys) = (outcome.bytes, outcome.keys);
+                let bytes = outcome.bytes;
+                let keys = outcome.keys;
                 let checksum = if outcome.is_checked { "Checksum OK" } else { "No checksum" };
                 writeln!(out, "[offset {bytes}] {checksum}")?;
                 writeln!(out, "[offset {bytes}] \\o/ RDB looks OK! \\o/")?;

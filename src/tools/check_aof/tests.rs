@@ -16,7 +16,8 @@ fn run_tool(mode: &[&str], answer: &str, files: &[(&str, &[u8])]) -> (String, bo
     let path = directory.path().join(files[0].0);
     let arguments: Vec<OsString> =
         mode.iter().map(OsString::from).chain([path.into_os_string()]).collect();
-    let (mut input, mut out) = (answer.as_bytes(), Vec::new());
+    let mut input = answer.as_bytes();
+    let mut out = Vec::new();
     let succeeds = check(&arguments, &mut input, &mut out).is_ok();
     let output = String::from_utf8(out).expect("text");
     let output = output.replace(&format!("{}/", directory.path().display()), "");

@@ -76,7 +76,8 @@ impl FromStr for Url {
 
     fn from_str(text: &str) -> Result<Url, String> {
         let Some((scheme, rest)) = text.split_once("://") else {
-            let (address, login) = (text.parse()?, Login::default());
+            let address = text.parse()?;
+            let login = Login::default();
             return Ok(Url { address, login, database: None, is_tls: false });
         };
         let is_tls = match scheme.to_ascii_lowercase().as_str() {

@@ -62,8 +62,11 @@ pub fn fetch_primaries(
     entry: &Address,
     mut ask: impl FnMut(&Address) -> Result<Node, ToolError>,
 ) -> Result<Topology, ToolError> {
-    let (mut topology, mut unread) = (Topology::default(), vec![ask(entry)?]);
-    let (mut unclaimed, mut asked, mut failure) = (SlotSet::empty(), BTreeSet::new(), None);
+    let mut topology = Topology::default();
+    let mut unread = vec![ask(entry)?];
+    let mut unclaimed = SlotSet::empty();
+    let mut asked = BTreeSet::new();
+    let mut failure = None;
     while let Some(mut node) = unread.pop() {
         asked.insert(node.me.id);
         node.others.retain(|it| !matches!(it.health, Health::Unknown | Health::Handshake));

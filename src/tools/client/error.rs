@@ -224,7 +224,8 @@ mod tests {
     #[test]
     fn timeouts_of_setslot_are_retried_but_its_refusal_is_not() {
         let is_retried = |error: JobError| {
-            let (node, command) = (Address::new("h".to_owned(), 1), "CLUSTER SETSLOT".to_owned());
+            let node = Address::new("h".to_owned(), 1);
+            let command = "CLUSTER SETSLOT".to_owned();
             ToolError::Refused { node, command, answer: format!("ERR {error}") }.is_transient()
         };
         let timeouts = [JobError::NotSaved, JobError::NotCommitted, JobError::GuaranteeStarting];
@@ -239,7 +240,8 @@ mod tests {
     #[test]
     fn migration_is_started_again_unless_its_cause_lasts() {
         let is_retried = |state: &str, why: &str| {
-            let (state, why) = (state.to_owned(), why.to_owned());
+            let state = state.to_owned();
+            let why = why.to_owned();
             ToolError::Migration { node: Address::new("h", 1), state, why }.is_transient()
         };
         for why in [

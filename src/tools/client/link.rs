@@ -107,7 +107,8 @@ impl Link {
             stream = tls::handshake(stream, address, client, limit).map_err(unreachable)?;
         }
         stream.set_timeout(Some(limit)).map_err(unreachable)?;
-        let (decoder, received) = (ReplyDecoder::new(), BytesMut::new());
+        let decoder = ReplyDecoder::new();
+        let received = BytesMut::new();
         let mut link = Link {
             address: address.clone(),
             tls: login.tls.clone(),

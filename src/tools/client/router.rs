@@ -266,7 +266,8 @@ impl Router {
             }
             requests.push((pending, *shape));
         }
-        let (mut sent, mut failures) = (Vec::new(), Vec::new());
+        let mut sent = Vec::new();
+        let mut failures = Vec::new();
         for (node, (mut bytes, requests)) in pipelines {
             if self.checkpoints.is_some() {
                 bytes.extend(encode_command(&["INFO", "replication"]));
@@ -297,8 +298,8 @@ impl Router {
             }
             if let Some(checkpoints) = &mut self.checkpoints {
                 let read = link.and_then(|mut link| Ok((link.read()?, link)));
-                let (node, info) =
-                    (self.addresses[node].clone(), Info::of(read.iter().map(|it| &it.0)));
+                let node = self.addresses[node].clone();
+                let info = Info::of(read.iter().map(|it| &it.0));
                 checkpoints.extend(answered_slot.map(|slot| Checkpoint { node, slot, info }));
                 link = read.map(|(_, link)| link);
             }
@@ -322,7 +323,8 @@ impl Router {
         let Some(text) = reply.error() else { return Some(Ok(reply)) };
         let answer = String::from_utf8_lossy(text).into_owned();
         let redirect = parse_redirect(&answer, &self.addresses[node]);
-        let (node, command) = (self.addresses[node].clone(), shape.name.to_owned());
+        let node = self.addresses[node].clone();
+        let command = shape.name.to_owned();
         let refusal = ToolError::Refused { node, command, answer };
         let mut asked = None;
         match redirect.filter(|_| batch.retries || redirects < REDIRECTS_MAX) {

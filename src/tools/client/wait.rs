@@ -33,7 +33,8 @@ pub fn wait_for<T>(
             Poll::Done(value) => return Ok(value),
             Poll::Pending { progress, reason } => {
                 if stall.observe(progress, Instant::now()) >= stall_limit {
-                    let (what, seconds) = (what.to_owned(), stall_limit.as_secs());
+                    let what = what.to_owned();
+                    let seconds = stall_limit.as_secs();
                     return Err(ToolError::Stalled { what, seconds, reason });
                 }
             }
@@ -76,7 +77,8 @@ mod tests {
 
     #[test]
     fn any_change_of_progress_restarts_the_stall_time() {
-        let (start, mut stall) = (Instant::now(), Stall::default());
+        let start = Instant::now();
+        let mut stall = Stall::default();
         let stalled = [(5, 0), (5, 10), (6, 20), (6, 25), (0, 90)].map(|(progress, second)| {
             stall.observe(progress, start + Duration::from_secs(second)).as_secs()
         });

@@ -50,7 +50,8 @@ fn credentials(arg: &str) -> Option<String> {
 /// Rewrites the arguments after `redpoll cluster` into a form that clap parses.
 fn normalize(cluster: &Command, args: Vec<OsString>) -> Vec<OsString> {
     let mut line = Line { command: cluster, rewritten: Vec::new(), call: Vec::new() };
-    let (mut args, mut has_entry) = (args.into_iter(), false);
+    let mut args = args.into_iter();
+    let mut has_entry = false;
     while let Some(token) = args.next() {
         let text = token.to_str().unwrap_or_default();
         if text == "--" {

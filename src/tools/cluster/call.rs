@@ -47,7 +47,8 @@ pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError>
         return Err(ToolError::Usage(what.to_owned()));
     }
     let topology = session.fetch_topology(entry.as_ref())?;
-    let (mut answers, mut failed) = (Vec::new(), Vec::new());
+    let mut answers = Vec::new();
+    let mut failed = Vec::new();
     let mut report = |node: &Address, reply: Value| {
         let reply = without_password(reply, session.login.password.as_deref(), &command);
         if reply.error().is_some() {
@@ -69,7 +70,9 @@ pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError>
     if failed.is_empty() {
         return Ok(());
     }
-    let (count, all, failed) = (failed.len(), answers.len(), failed.join(", "));
+    let count = failed.len();
+    let all = answers.len();
+    let failed = failed.join(", ");
     Err(ToolError::Failed(format!("the command failed on {count} of {all} nodes: {failed}")))
 }
 

@@ -83,7 +83,8 @@ fn in_shard_order(topology: &Topology) -> Vec<&Member> {
 
 fn describe(topology: &Topology, statuses: &Statuses, member: &Member) -> Line {
     let info_of = |id: NodeId| statuses.get(&id)?.info.as_ref().ok();
-    let (status, info) = (statuses.get(&member.id), info_of(member.id));
+    let status = statuses.get(&member.id);
+    let info = info_of(member.id);
     let silence = topology.silent(member.id).map(|silent| silent.why.clone());
     let replica = info.filter(|_| member.is_replica);
     let lag = |own: &Info| Some(info_of(member.primary?)?.offset().saturating_sub(own.offset()));

@@ -105,14 +105,16 @@ fn estimate(mut keys: Vec<Key>) -> Estimate {
     keys.sort_by_cached_key(|key| xxh3_64(&key.name)); // mixes the databases
     let eligible_bytes: usize = keys.iter().filter_map(Key::eligible_text).map(<[u8]>::len).sum();
     let mut wanted = SAMPLE_BYTES.min(eligible_bytes / 2);
-    let (mut sample, mut keys) = (Sample::default(), keys.iter().peekable());
+    let mut sample = Sample::default();
+    let mut keys = keys.iter().peekable();
     while let Some(key) = keys.next_if(|key| key.eligible_text().map_or(1, <[u8]>::len) <= wanted) {
         if let Some(text) = key.eligible_text() {
             sample.push(text);
             wanted -= text.len();
         }
     }
-    let (mut estimator, mut estimate) = (Estimator::new(&sample), Estimate::default());
+    let mut estimator = Estimator::new(&sample);
+    let mut estimate = Estimate::default();
     for key in keys {
         estimate.keys += 1;
         estimate.memory_plain += key.memory(<[u8]>::len);

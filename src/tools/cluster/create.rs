@@ -54,7 +54,8 @@ pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError>
     let candidates = candidates.collect::<Result<Vec<_>, _>>()?;
     for (index, one) in candidates.iter().enumerate() {
         if let Some(same) = candidates[..index].iter().find(|other| other.me.id == one.me.id) {
-            let (one, same) = (&one.me.address, &same.me.address);
+            let one = &one.me.address;
+            let same = &same.me.address;
             return Err(ToolError::Usage(format!("{same} and {one} have the same node ID")));
         }
     }

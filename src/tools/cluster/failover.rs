@@ -100,7 +100,8 @@ pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError>
     let advice = "run `redpoll cluster info` to see which node is the primary now";
     Operation::run(session, advice, |it| promote(it, &topology, replica, primary, mode))?;
     session.show.say(show::good(&format!("{address} is now the primary in place of {old}")));
-    let (node, id) = (address.to_string(), replica.id.to_string());
+    let node = address.to_string();
+    let id = replica.id.to_string();
     session.show.result(&Promoted { node, id, instead_of: old })
 }
 
@@ -184,7 +185,8 @@ pub(super) fn promote(
     primary: &Member,
     mode: Mode,
 ) -> Result<Topology, ToolError> {
-    let (session, address) = (operation.session, &replica.address);
+    let session = operation.session;
+    let address = &replica.address;
     let mut command = vec!["CLUSTER", "FAILOVER"];
     match mode {
         Mode::Coordinated => {

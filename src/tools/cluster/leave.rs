@@ -69,7 +69,8 @@ pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError>
         reset(operation, &topology, &leaving)
     })?;
     session.show.say(show::good(&removal_message(session, &topology, &leaving)));
-    let (node, id) = (leaving.address.to_string(), leaving.id.to_string());
+    let node = leaving.address.to_string();
+    let id = leaving.id.to_string();
     session.show.result(&Removed { node, id, slots_moved: count })
 }
 
@@ -195,10 +196,12 @@ fn wait_until_empty(
     id: NodeId,
 ) -> Result<(), ToolError> {
     let Some(node) = topology.node(id).filter(|node| node.me.is_primary()) else { return Ok(()) };
-    let (address, mut link) = (&node.me.address, operation.session.link(&node.me.address)?);
+    let address = &node.me.address;
+    let mut link = operation.session.link(&node.me.address)?;
     let result = operation.wait(&format!("{address} to be empty"), || {
         let me = discovery::ask(&mut link)?.me;
-        let (slots, keys) = (me.slots.len(), Info::read(&mut link)?.keys());
+        let slots = me.slots.len();
+        let keys = Info::read(&mut link)?.keys();
         // A primary that loses its last slot may become a replica of the new owner.
         if me.is_replica || (slots, keys) == (0, 0) {
             return Ok(Poll::Done(()));
@@ -224,7 +227,8 @@ pub(super) fn forget(
     topology: &Topology,
     leaving: &Member,
 ) -> Result<(), ToolError> {
-    let (id, name) = (leaving.id.to_string(), leaving.name());
+    let id = leaving.id.to_string();
+    let name = leaving.name();
     operation.check_interrupt(&format!("the removal of {name}"))?;
     let mut others = topology.clone();
     others.nodes.retain(|node| node.me.id != leaving.id);

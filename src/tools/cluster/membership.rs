@@ -169,7 +169,8 @@ pub(super) fn wait_for_guarantee(
 ) -> Result<(), ToolError> {
     let what = format!("the shard of {} to take writes again", primary.address);
     wait_for_info(operation, primary, &what, |info| {
-        let (promise, awaited) = (info.text("shard_promise"), info.text("shard_awaits"));
+        let promise = info.text("shard_promise");
+        let awaited = info.text("shard_awaits");
         let is_starting =
             promise == "starting" && (awaited.is_empty() || awaited.contains(&old.id.to_string()));
         (is_starting || info.lists_member(old.id)).then(|| format!("shard_promise is {promise}"))

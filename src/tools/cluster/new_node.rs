@@ -92,7 +92,8 @@ impl NewNode {
         will_replicate: bool,
         options: &CopyOptions,
     ) -> Result<Copied, ToolError> {
-        let (session, address) = (operation.session, self.node.me.address.clone());
+        let session = operation.session;
+        let address = self.node.me.address.clone();
         let mut copied = Copied::default();
         let mut source = session.link(&model.address)?;
         if !will_replicate && !options.skip_functions {
@@ -131,8 +132,8 @@ impl NewNode {
         operation: &Operation<'_>,
         source: &mut Link,
     ) -> Result<usize, ToolError> {
-        let (mut wanted, present) =
-            (status::libraries(source)?, status::libraries(&mut self.link)?);
+        let mut wanted = status::libraries(source)?;
+        let present = status::libraries(&mut self.link)?;
         wanted.retain(|name, code| present.get(name) != Some(code));
         for (name, code) in &wanted {
             let command = [b"FUNCTION".as_slice(), b"LOAD", b"REPLACE", code];
@@ -170,9 +171,11 @@ impl NewNode {
         operation: &Operation<'_>,
         source: &mut Link,
     ) -> Result<(usize, bool), ToolError> {
-        let (wanted, present) = (users::list(source)?, users::list(&mut self.link)?);
+        let wanted = users::list(source)?;
+        let present = users::list(&mut self.link)?;
         let address = &self.node.me.address;
-        let (mut names, mut result) = (Vec::new(), Ok(()));
+        let mut names = Vec::new();
+        let mut result = Ok(());
         for (name, rules) in users::to_copy(&wanted, &present, &self.user) {
             let shown = show::escaped(name);
             match users::set(&mut self.link, name, rules) {
@@ -238,7 +241,8 @@ impl NewNode {
         }
         all.nodes.push(self.node.clone());
         let what = format!("all nodes to know {}", me.address);
-        let (link, mut met_at) = (&mut self.link, Instant::now());
+        let link = &mut self.link;
+        let mut met_at = Instant::now();
         operation.wait_for_views(&all, &what, |topology| {
             secret.iter_mut().for_each(SecretCheck::warn_of_refusals);
             // Repeat MEET, because the nodes do not retry a handshake that has timed out.
@@ -339,7 +343,8 @@ pub(super) fn meet(link: &mut Link, known: &Member) -> Result<(), ToolError> {
 pub(super) fn missing_link(node: &Node, other: &Member) -> Option<String> {
     let port = other.bus_port.map(|port| format!(" {port}")).unwrap_or_default();
     (!node.sees(other.id)).then(|| {
-        let (node, other) = (&node.me.address, &other.address);
+        let node = &node.me.address;
+        let other = &other.address;
         format!(
             "{node} has no bus link to {other} (is its bus port{port} open, and do both have the \
              same cluster-secret and TLS settings?)"
@@ -365,7 +370,8 @@ impl<'a> SecretCheck<'a> {
     /// Warns once if the count has grown. The wait continues, because the refused links may come
     /// from an unrelated host, and the operator can still set the secret.
     pub(super) fn warn_of_refusals(&mut self) {
-        let (session, node) = (self.session, &self.node);
+        let session = self.session;
+        let node = &self.node;
         let has_grown = |before: &mut u64| auth_failures(session, node) > Some(*before);
         if self.failures.take_if(has_grown).is_some() {
             session.show.say(show::warning(&format!(

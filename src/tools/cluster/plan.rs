@@ -137,7 +137,8 @@ pub(super) fn read(path: &Path) -> Result<Option<File>, ToolError> {
     let parsed: Result<File, _> = serde_json::from_str(&text);
     let file = parsed.map_err(|error| failed("read", path, io::Error::other(error)))?;
     if file.version != VERSION {
-        let (path, version) = (path.display(), file.version);
+        let path = path.display();
+        let version = file.version;
         return Err(ToolError::Usage(format!("{path}: plan version {version} is not supported")));
     }
     Ok(Some(file))
@@ -158,7 +159,8 @@ impl File {
             ToolError::Usage(format!("{}: {what}; delete the file to plan again", path.display()))
         };
         let owners = topology.owners();
-        let (mut moves, mut seen) = (Vec::new(), SlotSet::empty());
+        let mut moves = Vec::new();
+        let mut seen = SlotSet::empty();
         for line in &self.moves {
             let to: NodeId =
                 line.to.parse().map_err(|_| invalid(format!("{} is not a node id", line.to)))?;

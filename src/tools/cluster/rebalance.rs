@@ -180,7 +180,9 @@ fn new_moves(
     started: &[Move],
     options: &Options,
 ) -> Result<(Vec<Move>, Vec<Oversized>), ToolError> {
-    let (by, threshold, shares) = (options.by(), options.threshold(), options.shares(topology)?);
+    let by = options.by();
+    let threshold = options.threshold();
+    let shares = options.shares(topology)?;
     let mut slots = measure(session, topology, by)?;
     // Treat a slot that is already moving as owned by its target.
     let targets: BTreeMap<Slot, NodeId> = started.iter().map(|one| (one.slot, one.to)).collect();
@@ -191,7 +193,9 @@ fn new_moves(
     let moves = balance::balance(&slots, &shares, Precision { threshold, target });
     let mut oversized = Vec::new();
     for owned in balance::oversized(&slots, &shares, &moves, threshold) {
-        let (slot, node, size) = (owned.slot.number(), topology.name(owned.owner), owned.size);
+        let slot = owned.slot.number();
+        let node = topology.name(owned.owner);
+        let size = owned.size;
         session.show.say(show::warning(&format!(
             "slot {slot} has {size} {} and cannot be split, so {node} stays above its share",
             by.name()

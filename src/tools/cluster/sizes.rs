@@ -82,7 +82,8 @@ fn ask(link: &mut Link, measure: Measure) -> Result<Vec<(Slot, u64)>, ToolError>
     const COMMAND: &str = "CLUSTER SLOT-STATS SLOTSRANGE 0 16383";
     let reply = link.call(&split_args(COMMAND))?;
     let unknown = || {
-        let (node, what) = (link.address(), measure.name());
+        let node = link.address();
+        let what = measure.name();
         ToolError::Usage(format!(
             "{node} does not count {what} per slot: `--by keys` works everywhere (Redis 8 and \
              Valkey count load with `cluster-slot-stats-enabled yes`)"

@@ -30,7 +30,8 @@ pub(super) fn fetch(
         return Err(link.refusal(&["SYNC"], line.trim_start_matches('-').as_bytes()));
     }
     bar.inc_length(length.unwrap_or(0));
-    let (mut count, mut rest) = (0, BytesMut::new());
+    let mut count = 0;
+    let mut rest = BytesMut::new();
     loop {
         // The delimiter may arrive in two reads.
         let whole = match (&delimiter, length) {

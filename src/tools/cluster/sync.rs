@@ -120,8 +120,11 @@ pub(super) fn wait_for_sync(
     primary: &Member,
 ) -> Result<(), ToolError> {
     let session: &Session = operation.session;
-    let (name, source) = (&replica.address, primary.name());
-    let (mut meter, mut goal, mut are_credentials_checked) = (RateMeter::default(), None, false);
+    let name = &replica.address;
+    let source = primary.name();
+    let mut meter = RateMeter::default();
+    let mut goal = None;
+    let mut are_credentials_checked = false;
     operation.wait(&format!("{name} to sync with {source}"), || {
         let fetch = |node: &Member| {
             let info = Info::fetch(&node.address, &session.login);

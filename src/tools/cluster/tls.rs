@@ -49,7 +49,8 @@ macro_rules! options {
         impl $name {
             /// Loads the certificates. Returns `None` if neither an option nor a URL asks for TLS.
             pub(super) fn load(&self, has_tls_url: bool) -> Result<Option<Arc<Client>>, ToolError> {
-                let (skip_name_check, insecure) = (self.skip_name_check, self.insecure);
+                let skip_name_check = self.skip_name_check;
+                let insecure = self.insecure;
                 if !(has_tls_url || self.tls || skip_name_check || insecure
                     $(|| self.$field.is_some())*)
                 {

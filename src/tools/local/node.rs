@@ -46,7 +46,8 @@ pub(super) struct Node {
 impl Node {
     /// The node on `port`. Its files are in the subdirectory of `dir` named after the port.
     pub(super) fn new(dir: &Path, port: u16) -> Node {
-        let (dir, certificates) = (dir.join(port.to_string()), Certificates::of(dir));
+        let certificates = Certificates::of(dir);
+        let dir = dir.join(port.to_string());
         Node { address: SocketAddr::from((Ipv4Addr::LOCALHOST, port)), dir, certificates }
     }
 
@@ -259,7 +260,8 @@ impl Node {
                 return Ok(());
             }
             if Instant::now() > until {
-                let (what, log) = (what.to_owned(), self.log().display().to_string());
+                let what = what.to_owned();
+                let log = self.log().display().to_string();
                 return Err(LocalError::Timeout { what, seconds: WAIT_TIMEOUT.as_secs(), log });
             }
             std::thread::sleep(POLL_EVERY);

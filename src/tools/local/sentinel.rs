@@ -26,7 +26,8 @@ pub(super) fn up(port: u16, dir: &Path, tls: bool) -> Result<(), LocalError> {
         stop(&to_start, Data::Discard)?;
         return Err(error);
     }
-    let (servers, sentinels) = (&nodes[..SERVERS], &nodes[SERVERS..]);
+    let servers = &nodes[..SERVERS];
+    let sentinels = &nodes[SERVERS..];
     let (first, last) = (sentinels[0].port(), sentinels[SENTINELS - 1].port());
     println!("a primary and its replicas are up, ports {port} to {}", servers[SERVERS - 1].port());
     println!("sentinels watch them as {PRIMARY_NAME}, ports {first} to {last}");

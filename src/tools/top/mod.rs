@@ -93,7 +93,8 @@ fn interact(
     overviews: &mpsc::Receiver<model::Overview>,
     is_stopped: &AtomicBool,
 ) -> io::Result<()> {
-    let (mut screen, mut has_changed) = (Screen::default(), true);
+    let mut screen = Screen::default();
+    let mut has_changed = true;
     while !is_stopped.load(Ordering::Relaxed) {
         if let Ok(overview) = overviews.try_recv() {
             has_changed |= screen.update(overview);

@@ -81,7 +81,8 @@ impl Screen {
     }
 
     fn select(&mut self, index: usize) {
-        (self.tab, self.scroll) = (TABS[index % TABS.len()].0, 0);
+        self.tab = TABS[index % TABS.len()].0;
+        self.scroll = 0;
     }
 
     pub fn draw(&mut self, frame: &mut Frame<'_>) {

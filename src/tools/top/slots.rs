@@ -116,7 +116,8 @@ fn legend(overview: &Overview, owners: &[Option<usize>]) -> Vec<Line<'static>> {
         let Some(primary) = shard.nodes.first().filter(|_| !shard.ranges.is_empty()) else {
             continue;
         };
-        let (slots, ranges) = (count(Some(index)), format::ranges(&shard.ranges));
+        let slots = count(Some(index));
+        let ranges = format::ranges(&shard.ranges);
         let text = format!("{:<22} {slots:>5} slots  {ranges}", primary.address);
         let symbol =
             if is_down(shard) { "? ".red() } else { "█ ".fg(COLORS[index % COLORS.len()]) };

@@ -18,7 +18,8 @@ fn table(head: &[&'static str], rows: Vec<Row>, width: usize) -> Lines {
     let rows: Vec<Row> = [names].into_iter().chain(rows).collect();
     let widest =
         |column: usize| rows.iter().filter_map(|row| row.get(column)).map(Span::width).max();
-    let (mut widths, mut used) = (Vec::new(), 0);
+    let mut widths = Vec::new();
+    let mut used = 0;
     for (column, name) in head.iter().enumerate() {
         let needed = widest(column).unwrap_or(0);
         if used + (if name.starts_with('>') { needed } else { needed.min(12) }) > width {

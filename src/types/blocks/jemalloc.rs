@@ -64,7 +64,9 @@ impl Query {
     /// # Safety
     /// `block` must be a live allocation of jemalloc, and `T` the result type of this query.
     unsafe fn ask<T: Default>(&self, block: NonNull<u8>) -> Option<T> {
-        let (mut result, mut size, mut input) = (T::default(), size_of::<T>(), block.as_ptr());
+        let mut result = T::default();
+        let mut size = size_of::<T>();
+        let mut input = block.as_ptr();
         // SAFETY: input and output are valid for the sizes given; the caller guarantees the rest.
         let code = unsafe {
             mallctlbymib(

@@ -169,7 +169,8 @@ mod tests {
         struct Aligned(u8);
         let mut defrag = Defrag::moving_everything(usize::MAX);
         let mut arc = Arc::new([7u8; 3]);
-        let (before, other) = (Arc::as_ptr(&arc), Arc::clone(&arc));
+        let before = Arc::as_ptr(&arc);
+        let other = Arc::clone(&arc);
         assert!(defrag.arc(&mut arc).is_none());
         let weak = Arc::downgrade(&other);
         drop(other);

@@ -154,7 +154,8 @@ impl Slab {
     fn give(self, class: &Class, block: NonNull<u8>) {
         let at = block.addr().get() - self.0.addr().get() - class.front;
         let index = (at as u32 / class.size as u32) as usize;
-        let (word, bit) = (1 + index / 64, 1 << (index % 64));
+        let word = 1 + index / 64;
+        let bit = 1 << (index % 64);
         assert!(self.get(word) & bit == 0, "a block is given back once");
         self.set(word, self.get(word) | bit);
         self.set_free_count(self.free_count() + 1);
@@ -237,7 +238,8 @@ impl Slabs {
     /// Returns the change in free bytes, modulo 2^64.
     pub(super) fn take(&self, class: &Class, count: usize, blocks: &mut Vec<NonNull<u8>>) -> u64 {
         let mut slabs = self.0.lock();
-        let (before, free) = (blocks.len(), slabs.free);
+        let before = blocks.len();
+        let free = slabs.free;
         while blocks.len() < before + count {
             slabs.take(class, before + count - blocks.len(), |block| blocks.push(block));
         }
@@ -271,7 +273,8 @@ impl Slabs {
         if slabs.open.is_empty() {
             return None;
         }
-        let (free, mut moved) = (slabs.free, block);
+        let free = slabs.free;
+        let mut moved = block;
         slabs.take(class, 1, |taken| moved = taken);
         // SAFETY: the two blocks are distinct and have the class's size.
         unsafe { block.copy_to_nonoverlapping(moved, class.size) };

@@ -109,10 +109,11 @@ fn threads_exchange_blocks() {
     let (sender, receiver) = std::sync::mpsc::sync_channel::<(usize, usize, u8)>(100);
     std::thread::scope(|scope| {
         for seed in 0..2u8 {
-            let (heap, sender) = (&heap, sender.clone());
+            let heap = &heap;
+            let sender = sender.clone();
             scope.spawn(move || {
-                let (mut cache, mut rng) =
-                    (ThreadCache::new(heap), Rng::from_seed(u64::from(seed)));
+                let mut cache = ThreadCache::new(heap);
+                let mut rng = Rng::from_seed(u64::from(seed));
                 for _ in 0..20_000 {
                     let size = rounded(1 + rng.below(300) as usize);
                     let block = cache.take(size);
@@ -153,7 +154,9 @@ fn idle_bytes_are_counted() {
 
 #[test]
 fn one_pass_packs_a_class_and_moves_only_the_sparsest_slabs() {
-    let (heap, size, per_slab) = (heap(), 2048, 31);
+    let heap = heap();
+    let size = 2048;
+    let per_slab = 31;
     let mut cache = ThreadCache::new(&heap);
     let mut blocks: Vec<_> = (0..600 * per_slab).map(|_| cache.take(size)).collect();
     blocks.sort_unstable();
@@ -188,7 +191,8 @@ fn one_pass_packs_a_class_and_moves_only_the_sparsest_slabs() {
 
 #[test]
 fn a_block_of_a_draining_slab_is_not_cached() {
-    let (heap, size) = (heap(), 2048);
+    let heap = heap();
+    let size = 2048;
     let mut blocks = Vec::new();
     heap.take(class_of(size), 62, &mut blocks);
     blocks.sort_unstable();
@@ -206,7 +210,8 @@ fn a_block_of_a_draining_slab_is_not_cached() {
 fn a_block_given_back_twice_is_noticed() {
     // The panic leaves a slab allocated. A static keeps it reachable for LeakSanitizer.
     static HEAP: Heap = Heap::new();
-    let (heap, mut blocks) = (&HEAP, Vec::new());
+    let heap = &HEAP;
+    let mut blocks = Vec::new();
     heap.take(3, 2, &mut blocks);
     // SAFETY: this double free breaks the contract on purpose. It is harmless, because free blocks
     // are never accessed.

@@ -15,7 +15,8 @@ fn take(bytes: &mut &[u8], len: usize) -> Result<u64, BloomError> {
 }
 
 fn take_layer(bytes: &mut &[u8]) -> Result<LayerHeader, BloomError> {
-    let (len, bits) = (take(bytes, 8)?, take(bytes, 8)?);
+    let len = take(bytes, 8)?;
+    let bits = take(bytes, 8)?;
     let layer = LayerHeader {
         items: take(bytes, 8)?,
         error_rate: f64::from_bits(take(bytes, 8)?),
@@ -32,8 +33,10 @@ impl Header {
     /// If `chunk` is not a valid header.
     pub fn from_chunk(mut chunk: &[u8]) -> Result<Header, BloomError> {
         let bytes = &mut chunk;
-        let (items, count) = (take(bytes, 8)?, take(bytes, 4)?);
-        let (options, expansion) = (take(bytes, 4)?, take(bytes, 4)?);
+        let items = take(bytes, 8)?;
+        let count = take(bytes, 4)?;
+        let options = take(bytes, 4)?;
+        let expansion = take(bytes, 4)?;
         let layers = (0..count).map(|_| take_layer(bytes)).collect::<Result<_, _>>()?;
         if !bytes.is_empty() {
             return Err(BloomError::Malformed);

@@ -53,8 +53,10 @@ proptest! {
         byte: u8,
     ) {
         let original = filter(0.1, 2, 2).unwrap();
-        let (mut chunk, mut bytes) = (original.header().to_chunk(), payload(original));
-        (*at.get_mut(&mut chunk), *at.get_mut(&mut bytes)) = (byte, byte);
+        let mut chunk = original.header().to_chunk();
+        let mut bytes = payload(original);
+        *at.get_mut(&mut chunk) = byte;
+        *at.get_mut(&mut bytes) = byte;
         let mut filters = Vec::from_iter(Header::from_chunk(&chunk).map(Bloom::zeroed));
         if let Ok(Loaded::Bloom(filter)) = dump::read_unchecked(&bytes, &limits()) {
             filters.push(filter);

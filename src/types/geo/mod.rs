@@ -240,7 +240,8 @@ fn steps_for(radius: f64, latitude: f64) -> u32 {
     if radius == 0.0 {
         return STEP_MAX;
     }
-    let (mut step, mut reach) = (1_i32, radius);
+    let mut step = 1_i32;
+    let mut reach = radius;
     while reach < MERCATOR_MAX {
         reach *= 2.0;
         step += 1;

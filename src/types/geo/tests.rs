@@ -199,7 +199,8 @@ proptest! {
                 .expect("between two places on the map")
         };
         let area = Polygon::new(corners.iter().copied().map(near).collect()).expect("corners");
-        let (centre, shape) = (area.middle(), Shape::Polygon(area));
+        let centre = area.middle();
+        let shape = Shape::Polygon(area);
         let ranges = shape.cover(centre);
         for place in places.into_iter().map(near) {
             let place = Point::of_score(place.score());

@@ -15,7 +15,8 @@ fn limits() -> Limits {
 
 /// A hash of `fields` fields, which expire one second apart.
 fn expiring(fields: u64) -> Hash {
-    let (mut hash, limits) = (Hash::default(), limits());
+    let mut hash = Hash::default();
+    let limits = limits();
     for number in 0..fields {
         let field = format!("f{number}");
         hash.insert(field.as_bytes(), b"value", &limits);
@@ -84,7 +85,9 @@ fn packed_times_survive_every_width_of_their_offsets() {
 #[test]
 fn a_scan_returns_fields_whose_expiry_changes_meanwhile() {
     for every in [1, 2, 50] {
-        let (mut hash, mut seen, mut cursor) = (expiring(3000), BTreeSet::new(), 0);
+        let mut hash = expiring(3000);
+        let mut seen = BTreeSet::new();
+        let mut cursor = 0;
         let mut rng = Rng::from_seed(every);
         loop {
             cursor = hash.scan(cursor, 10, |field, _| seen.extend([field.to_vec()]));
@@ -109,7 +112,8 @@ fn expiry_support_adds_no_size_to_a_plain_hash() {
 
 #[test]
 fn a_hash_has_times_only_while_a_field_expires() {
-    let (limits, at) = (limits(), Millis(5));
+    let limits = limits();
+    let at = Millis(5);
     let mut hash = Hash::default();
     hash.insert(b"a", b"1", &limits);
     assert!(!hash.set_expiry(b"b", Some(at)) && hash.set_expiry(b"a", None));
@@ -230,7 +234,9 @@ proptest! {
         longest in prop::sample::select(vec![8, 100, 700, 9000]),
     ) {
         let limits = limits();
-        let (mut hash, mut model, mut cursor) = (Hash::default(), Model::default(), 0);
+        let mut hash = Hash::default();
+        let mut model = Model::default();
+        let mut cursor = 0;
         let name = |field: u8| format!("{}{field}", &"f"[usize::from(field % 2)..]).into_bytes();
         for op in ops {
             match op {
@@ -250,7 +256,8 @@ proptest! {
                     prop_assert_eq!(hash.remove(&field), model.fields.remove(&field).is_some());
                 }
                 Op::SetExpiry(field, at) => {
-                    let (field, at) = (name(field), at.map(|at| at.max(model.now)));
+                    let field = name(field);
+                    let at = at.map(|at| at.max(model.now));
                     let there = hash.set_expiry(&field, at.map(Millis));
                     prop_assert_eq!(there, model.fields.contains_key(&field));
                     model.fields.entry(field).and_modify(|(_, old)| *old = at);
@@ -263,7 +270,8 @@ proptest! {
             prop_assert_eq!(hash.next_expiry(), model.first().map_or(Millis::MAX, Millis));
         }
         prop_assert!(model.hidden.keys().all(|field| !hash.contains(field)));
-        let (mut scanned, mut cursor) = (0, 0);
+        let mut scanned = 0;
+        let mut cursor = 0;
         loop {
             cursor = hash.scan(cursor, 5, |_, _| scanned += 1);
             if cursor == 0 {

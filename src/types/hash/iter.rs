@@ -29,7 +29,8 @@ pub struct TimedIter<'a> {
 
 impl<'a> TimedIter<'a> {
     pub(super) fn new(timed: &'a Timed) -> TimedIter<'a> {
-        let (lasting, expiring) = (timed.lasting.iter(), timed.expiring.iter());
+        let lasting = timed.lasting.iter();
+        let expiring = timed.expiring.iter();
         TimedIter { lasting, expiring, horizon: timed.horizon }
     }
 }

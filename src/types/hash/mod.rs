@@ -198,7 +198,8 @@ impl Hash {
         let list = Listpack::of(pack);
         let found = find(list, field);
         let fields = list.len() / 2 + usize::from(found.is_none());
-        let (longest, added) = (field.len().max(value.len()), field.len() + value.len());
+        let longest = field.len().max(value.len());
+        let added = field.len() + value.len();
         let Some(form) = admission::admit(pack, fields, longest, added, limits.hash) else {
             self.spread(fields, added, limits);
             return self.put(field, value, keeps_expiry, limits);
@@ -248,7 +249,8 @@ impl Hash {
 
     #[cold]
     fn repack(&mut self) {
-        let (mut pack, mut digits) = (Pack::empty_forward_listpack(), [itoa::Buffer::new(); 2]);
+        let mut pack = Pack::empty_forward_listpack();
+        let mut digits = [itoa::Buffer::new(); 2];
         pack.set_form(Form::Wide);
         for (field, value, at) in self.fields() {
             let [one, other] = &mut digits;

@@ -82,7 +82,8 @@ fn a_malformed_dump_is_refused() {
 fn samples_are_distinct_and_reach_every_field() {
     let limits = limits(16, 64);
     for size in [10_usize, 50, 2000] {
-        let (mut hash, mut rng) = (Hash::default(), Rng::from_seed(1));
+        let mut hash = Hash::default();
+        let mut rng = Rng::from_seed(1);
         for number in 0..size {
             hash.insert(format!("f{number}").as_bytes(), b"v", &limits);
         }
@@ -134,7 +135,8 @@ proptest! {
         value_bytes in prop_oneof![Just(16_usize), Just(1 << 20)],
     ) {
         let limits = limits(entries, value_bytes);
-        let (mut hash, mut model) = (Hash::default(), BTreeMap::new());
+        let mut hash = Hash::default();
+        let mut model = BTreeMap::new();
         // Whether Redis would still use a listpack after the operations so far.
         let mut packed = true;
         for op in ops {
@@ -165,7 +167,8 @@ proptest! {
         }
         let hash = hash.clone();
         hash.check();
-        let (mut scanned, mut cursor) = (BTreeMap::new(), 0);
+        let mut scanned = BTreeMap::new();
+        let mut cursor = 0;
         loop {
             cursor = hash.scan(cursor, 3, |field, value| {
                 scanned.insert(field.to_vec(), value.to_vec());
@@ -184,7 +187,8 @@ proptest! {
     #[test]
     fn a_packed_hash_keeps_the_order_of_insertion(ops in vec(op(), 0..100)) {
         let limits = limits(1 << 20, 1 << 20);
-        let (mut hash, mut model) = (Hash::default(), Vec::<(Vec<u8>, Vec<u8>)>::new());
+        let mut hash = Hash::default();
+        let mut model = Vec::<(Vec<u8>, Vec<u8>)>::new();
         for op in ops {
             match op {
                 Op::Insert(field, value) | Op::InsertNew(field, value) => {

@@ -150,7 +150,8 @@ impl Timed {
     fn hide(&mut self, now: Millis) {
         let now = now.min(TIME_MAX);
         if now < self.horizon {
-            (self.horizon, self.hidden) = (Millis(0), 0);
+            self.horizon = Millis(0);
+            self.hidden = 0;
         }
         let [from, to] = [self.horizon, now].map(|at| IndexKey::new(at, 0, 0));
         self.hidden += self.index.count(&from, &to);
@@ -181,7 +182,8 @@ impl Timed {
     /// The name of the field that an index key stands for.
     fn field_of(&self, key: IndexKey) -> Vec<u8> {
         let mut cursor = u64::from(key.position()) << OMITTED_BITS;
-        let (mut matches, mut name) = (0, None);
+        let mut matches = 0;
+        let mut name = None;
         loop {
             cursor = self.expiring.scan(cursor, 1, |field, stored| {
                 if split(stored).0 == key.time() && self.position(field) == key.position() {
@@ -295,7 +297,8 @@ impl Timed {
 
     /// Emits `count` distinct random fields, or all if there are fewer. No field may be hidden.
     pub fn sample(&self, count: usize, rng: &mut Rng, mut emit: impl FnMut(&[u8], &[u8])) {
-        let (all, mut lasting) = (self.len(), 0);
+        let all = self.len();
+        let mut lasting = 0;
         let count = count.min(all);
         // Drawing without replacement decides how many fields each table contributes.
         for drawn in 0..count {

@@ -77,7 +77,9 @@ fn exact_sum(registers: &Registers) -> Option<(u16, f64)> {
         #[inline(always)]
         || {
             // Separate loops, so that each uses the narrowest lanes that it can.
-            let (mut highest, mut zeros, mut sum) = (0, 0_u16, 0_u64);
+            let mut highest = 0;
+            let mut zeros = 0_u16;
+            let mut sum = 0_u64;
             for &value in registers {
                 highest = value.max(highest);
             }
@@ -98,7 +100,8 @@ fn tau(mut share: f64) -> f64 {
     if share == 0.0 || share == 1.0 {
         return 0.0;
     }
-    let (mut factor, mut sum) = (1.0, 1.0 - share);
+    let mut factor = 1.0;
+    let mut sum = 1.0 - share;
     loop {
         share = share.sqrt();
         factor *= 0.5;
@@ -114,7 +117,8 @@ fn sigma(mut share: f64) -> f64 {
     if share == 1.0 {
         return f64::INFINITY;
     }
-    let (mut factor, mut sum) = (1.0, share);
+    let mut factor = 1.0;
+    let mut sum = share;
     loop {
         share *= share;
         let last = sum;
@@ -151,11 +155,13 @@ mod tests {
 
     #[test]
     fn vectorized_packing_and_merging_equal_access_by_index() {
-        let (packed, other) = (registers_up_to(63), registers_up_to(20));
+        let packed = registers_up_to(63);
+        let other = registers_up_to(20);
         let mut expected = vec![0; dense::BYTES];
         (0..REGISTERS).for_each(|index| dense::set(&mut expected, index, packed[index]));
         with_each_level(|| {
-            let (mut bytes, mut merged) = (vec![0xFF; dense::BYTES], other);
+            let mut bytes = vec![0xFF; dense::BYTES];
+            let mut merged = other;
             dense::pack(&mut bytes, &packed);
             assert_eq!(bytes, expected);
             dense::merge_into(&mut merged, &bytes);

@@ -237,7 +237,8 @@ pub fn self_test() -> bool {
     if (0..REGISTERS).any(|index| dense::get(&bytes, index) != value(index)) {
         return false;
     }
-    let (mut hll, mut added) = (new(), 0_u32);
+    let mut hll = new();
+    let mut added = 0_u32;
     for stop in [1, 10, 100, 1000, 10_000] {
         for number in added..stop {
             if add(&mut hll, &number.to_le_bytes(), SPARSE_MAX).is_err() {

@@ -61,7 +61,9 @@ fn decode(bytes: &[u8], at: usize, first: usize) -> Option<Run> {
 
 /// The runs; the last item is an error if they do not cover all registers exactly.
 pub(super) fn runs(bytes: &[u8]) -> impl Iterator<Item = Result<Run, HllError>> + '_ {
-    let (mut at, mut first, mut failed) = (0, 0, false);
+    let mut at = 0;
+    let mut first = 0;
+    let mut failed = false;
     std::iter::from_fn(move || {
         if failed || at == bytes.len() && first == REGISTERS {
             return None;
@@ -118,7 +120,8 @@ pub(super) fn raise(
     if value > VALUE_MAX {
         return Ok(Raised::TooLarge);
     }
-    let (mut codes, mut len) = ([0; 5], 0);
+    let mut codes = [0; 5];
+    let mut len = 0;
     let mut write = |run_len: usize, value: u8| {
         let (code, size) = encode(run_len, value);
         codes[len..len + size].copy_from_slice(&code[..size]);

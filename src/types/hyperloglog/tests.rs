@@ -118,7 +118,8 @@ proptest! {
     /// Both forms hold the same registers, and each the highest value that it was raised to.
     #[test]
     fn both_forms_agree_with_an_array(raises in vec((0..300_usize, 1..36_u8), 0..300)) {
-        let (mut sparse, mut dense) = (new(), new());
+        let mut sparse = new();
+        let mut dense = new();
         to_dense(&mut dense).expect("valid");
         let mut model = Box::new([0; REGISTERS]);
         for (index, value) in raises {

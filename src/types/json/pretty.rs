@@ -22,7 +22,8 @@ impl Layout<'_> {
 
     /// Passes the indented form of a minimal text to `write`, in pieces.
     fn each_piece(&self, text: &[u8], mut write: impl FnMut(&[u8], usize)) {
-        let (mut at, mut depth) = (0, 0);
+        let mut at = 0;
+        let mut depth = 0;
         while let Some(&byte) = text.get(at) {
             let end = match (byte, text.get(at + 1)) {
                 (b'"', _) => super::scan::string_end(text, at),

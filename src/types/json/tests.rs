@@ -109,9 +109,11 @@ proptest! {
         at: prop::sample::Index,
         byte: u8,
     ) {
-        let (mut text, mut bytes) = (value.to_string().into_bytes(), Vec::new());
+        let mut text = value.to_string().into_bytes();
+        let mut bytes = Vec::new();
         cbor(&value, &mut bytes);
-        (*at.get_mut(&mut text), *at.get_mut(&mut bytes)) = (byte, byte);
+        *at.get_mut(&mut text) = byte;
+        *at.get_mut(&mut bytes) = byte;
         prop_assert_eq!(Json::parse(&text).is_ok(), serde_json::from_slice::<Value>(&text).is_ok());
         for json in Json::parse(&text).into_iter().chain(Json::from_cbor(&bytes)) {
             Node::new(json.value()).check();

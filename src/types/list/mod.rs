@@ -262,12 +262,14 @@ impl List {
             let list = Listpack::of(self.pack(node));
             while let Some((element, next)) = list.entry(at) {
                 show(element);
-                (at, left) = (next, left - 1);
+                at = next;
+                left = left - 1;
                 if left == 0 {
                     return;
                 }
             }
-            (node, at) = (node + 1, list.start());
+            node = node + 1;
+            at = list.start();
         }
     }
 
@@ -279,7 +281,8 @@ impl List {
         (end, len): (End, usize),
         mut found: impl FnMut(usize) -> bool,
     ) {
-        let (count, total) = (self.node_count(), self.len());
+        let count = self.node_count();
+        let total = self.len();
         let mut passed = 0;
         for step in 0..count {
             let Some(left) = len.checked_sub(passed).filter(|&left| left > 0) else { return };

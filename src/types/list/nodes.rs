@@ -56,7 +56,8 @@ pub(super) fn fits(pack: &Pack, value: ValueRef<'_>, limits: &Limits) -> bool {
 /// it is the first, at least half full.
 pub(super) fn is_node(list: &Listpack<'_>, is_first: bool, limits: &Limits) -> bool {
     let (entries, bytes) = node_limits(limits);
-    let (len, total) = (list.len(), list.bytes().len());
+    let len = list.len();
+    let total = list.bytes().len();
     let half_full = is_first || len >= entries / 2 || total >= bytes / 2;
     len > 0 && len <= entries && total <= bytes && half_full
 }
@@ -64,7 +65,8 @@ pub(super) fn is_node(list: &Listpack<'_>, is_first: bool, limits: &Limits) -> b
 impl Nodes {
     pub fn new(first: Pack) -> Nodes {
         let first = Node::new(first);
-        let (len, pack_bytes) = (first.len as usize, first.heap_bytes());
+        let len = first.len as usize;
+        let pack_bytes = first.heap_bytes();
         let mut nodes = VecDeque::with_capacity(2);
         nodes.push_back(first);
         Nodes { nodes, len, pack_bytes }
@@ -214,7 +216,8 @@ impl Nodes {
         let mut right = Pack::empty_listpack();
         self.edit(node, |pack| {
             let list = Listpack::of(pack);
-            let (at, moved) = (seek(pack, index), list.len() - index);
+            let at = seek(pack, index);
+            let moved = list.len() - index;
             let values: Vec<ValueRef<'_>> = list.iter_between(at, list.end()).collect();
             listpack::push(&mut right, &values);
             listpack::remove(pack, at, moved);
@@ -268,7 +271,8 @@ impl Nodes {
         count: usize,
         limits: &Limits,
     ) -> usize {
-        let (mut removed, nodes) = (0, self.nodes.len());
+        let mut removed = 0;
+        let nodes = self.nodes.len();
         let (mut first, mut last) = (nodes, 0);
         for step in 0..nodes {
             if removed == count {
@@ -291,8 +295,8 @@ impl Nodes {
     /// wherever half a node can hold the result.
     fn merge_around(&mut self, changed: Range<usize>, limits: &Limits) {
         let (entries, bytes) = node_limits(limits);
-        let (mut kept, end) =
-            (changed.start.saturating_sub(1), self.nodes.len().min(changed.end + 1));
+        let mut kept = changed.start.saturating_sub(1);
+        let end = self.nodes.len().min(changed.end + 1);
         for next in kept + 1..end {
             let (left, right) = (&self.nodes[kept], &self.nodes[next]);
             if right.len == 0 {
@@ -345,7 +349,8 @@ impl Nodes {
 
     /// Asserts the invariants.
     pub fn check(&self) {
-        let (mut len, mut pack_bytes) = (0, 0);
+        let mut len = 0;
+        let mut pack_bytes = 0;
         for node in &self.nodes {
             let list = Listpack::of(&node.pack);
             list.check();

@@ -115,7 +115,8 @@ fn only_a_short_list_has_no_back_lengths() {
         listpack::push(&mut expected, &vec![ValueRef::Bytes(&vec![b'x'; len]); count]);
         assert_eq!(list.listpacks().collect::<Vec<_>>(), [expected.bytes()]);
     }
-    let (list, mut loaded) = (list_of(vec![b"element".to_vec(); 5], &limits), List::default());
+    let list = list_of(vec![b"element".to_vec(); 5], &limits);
+    let mut loaded = List::default();
     list.listpacks().for_each(|pack| loaded.push_listpack(&pack, &limits).expect("well formed"));
     assert_eq!((list.heap_bytes(), loaded.heap_bytes()), (48, 48));
 }
@@ -254,7 +255,8 @@ proptest! {
         ends in (0..60_usize, 0..60_usize),
     ) {
         let limits = limits(list_node);
-        let (mut list, mut model) = (List::default(), Vec::new());
+        let mut list = List::default();
+        let mut model = Vec::new();
         let half = ops.len() / 2;
         let mut frozen = (list.clone(), model.clone());
         let mut cursor = 0;
@@ -301,7 +303,9 @@ proptest! {
         len in prop_oneof![0..400_usize, Just(usize::MAX)],
     ) {
         let text = |number: u8| format!("{}{number}", if number < 20 { "" } else { "element:" });
-        let (limits, mut list, wanted_text) = (limits(40), List::default(), text(wanted));
+        let limits = limits(40);
+        let mut list = List::default();
+        let wanted_text = text(wanted);
         numbers.iter().for_each(|&number| list.push(End::Back, text(number).as_bytes(), &limits));
         for end in [End::Front, End::Back] {
             let mut expected: Vec<usize> = (0..numbers.len()).collect();

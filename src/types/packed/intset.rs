@@ -119,7 +119,8 @@ fn rank<const WIDTH: usize, T: Copy + Ord + TryFrom<i64>>(
     let Some(last) = integers.len().checked_sub(LANES) else {
         return integers.partition_point(|&it| decode(it) < narrow);
     };
-    let (mut start, mut len) = (0, integers.len());
+    let mut start = 0;
+    let mut len = integers.len();
     while len > LANES {
         let middle = start + len / 2;
         start = std::hint::select_unpredictable(decode(integers[middle]) < narrow, middle, start);
@@ -219,7 +220,8 @@ pub fn remove(pack: &mut Pack, value: i64) -> bool {
 pub fn parse(dump: &[u8]) -> Result<Pack, Malformed> {
     let (header, integers) = dump.split_at_checked(HEADER).ok_or(Malformed)?;
     let field = |at: usize| u32::from_le_bytes([0, 1, 2, 3].map(|byte| header[at + byte])) as usize;
-    let (width, count) = (field(0), field(4));
+    let width = field(0);
+    let count = field(4);
     if ![2, 4, 8].contains(&width) || count == 0 || count > MAX_COUNT {
         return Err(Malformed);
     }
@@ -301,7 +303,8 @@ mod tests {
             let model: BTreeSet<i64> = numbers.iter().map(|number| number * scale).collect();
             let model = Vec::from_iter(model);
             let pack = from_sorted(&model);
-            let (set, mut hint) = (Intset::of(&pack), 0);
+            let set = Intset::of(&pack);
+            let mut hint = 0;
             prop_assert!(set.iter().eq(model.iter().copied()));
             let neighbours = model.iter().flat_map(|it| [it - 1, *it, it + 1]);
             let values: Vec<i64> = neighbours.chain(others).chain(model.clone()).collect();

@@ -283,7 +283,9 @@ impl Pack {
     /// initialise. Moves the pack to a block of the right size if necessary.
     #[inline]
     fn make_gap(&mut self, at: usize, removed: usize, added: usize) -> *mut u8 {
-        let (form, old, end) = (self.form(), self.total(), at + removed);
+        let form = self.form();
+        let old = self.total();
+        let end = at + removed;
         assert!(at >= LENGTH_BYTES && end <= old, "a splice within the pack");
         let new = old - removed + added;
         let word = length_word(new) | self.word() & FORWARD;

@@ -74,7 +74,8 @@ impl Shared {
 
     /// Offers the block to `defrag`, if `holders` are all of its holders.
     pub fn defragment<const N: usize>(holders: [&mut Shared; N], defrag: &mut Defrag) {
-        let (block, head) = (holders[0].0, holders[0].head());
+        let block = holders[0].0;
+        let head = holders[0].head();
         // Acquire, as in `Arc::get_mut`: reads through dropped references come before the move.
         let is_unshared = head.references.load(Ordering::Acquire) as usize == N;
         if !is_unshared || holders.iter().any(|holder| holder.0 != block) {
@@ -133,7 +134,8 @@ mod tests {
     fn a_string_moves_only_with_all_of_its_holders() {
         let mut defrag = Defrag::moving_everything(usize::MAX);
         let (mut one, mut other) = (Shared::new(b"one"), Shared::new(b"other"));
-        let (mut two, before) = (one.clone(), one.bytes().as_ptr());
+        let mut two = one.clone();
+        let before = one.bytes().as_ptr();
         Shared::defragment([&mut one], &mut defrag);
         Shared::defragment([&mut one, &mut other], &mut defrag);
         assert_eq!((defrag.hits, one.bytes().as_ptr()), (0, before));

@@ -70,7 +70,8 @@ fn popping_empties_a_set_of_any_form() {
                 set.insert(&number.to_le_bytes(), &limits);
             });
         }
-        let (mut rng, mut popped) = (Rng::from_seed(1), BTreeSet::new());
+        let mut rng = Rng::from_seed(1);
+        let mut popped = BTreeSet::new();
         let len = set.len();
         let mut sampled = 0;
         set.sample(2, &mut rng, |_| sampled += 1);
@@ -130,8 +131,10 @@ proptest! {
         entries in 0..40_usize,
     ) {
         let limits = limits(integers, entries, 64);
-        let (mut set, mut model) = (Set::default(), BTreeSet::new());
-        let (mut frozen, mut cursor) = ((set.clone(), model.clone()), 0);
+        let mut set = Set::default();
+        let mut model = BTreeSet::new();
+        let mut frozen = (set.clone(), model.clone());
+        let mut cursor = 0;
         for (step, (member, add, defragment)) in ops.into_iter().enumerate() {
             if step == 200 {
                 frozen = (set.clone(), model.clone());
@@ -161,7 +164,8 @@ proptest! {
         prop_assert!(!set.contains(b"not there"));
         let set = set.clone();
         set.check();
-        let (mut scanned, mut cursor) = (BTreeSet::new(), 0);
+        let mut scanned = BTreeSet::new();
+        let mut cursor = 0;
         loop {
             cursor = set.scan(cursor, 3, |member| {
                 scanned.insert(member.to_vec());
@@ -177,11 +181,13 @@ proptest! {
 #[test]
 fn bulk_build_takes_no_more_memory_than_insertions() {
     let limits = limits(512, 0, 0);
-    let (mut built_bytes, mut inserted_bytes) = (0, 0);
+    let mut built_bytes = 0;
+    let mut inserted_bytes = 0;
     for count in [64, 65, 500, 896, 897, 3000, 10_000] {
         let members: Vec<String> = (0..count).map(|number| format!("member:{number}")).collect();
         let values: Vec<_> = members.iter().map(|it| ValueRef::Bytes(it.as_bytes())).collect();
-        let (built, mut inserted) = (Set::from_distinct(&values, &limits), Set::default());
+        let built = Set::from_distinct(&values, &limits);
+        let mut inserted = Set::default();
         built.check();
         assert!(members.iter().all(|member| inserted.insert(member.as_bytes(), &limits)));
         assert!(members.iter().all(|member| built.contains(member.as_bytes())));
@@ -209,7 +215,8 @@ proptest! {
         integers in prop::sample::select(vec![0, 1, 8, 512]),
         entries in prop::sample::select(vec![0, 8, 128]),
     ) {
-        let (limits, mut inserted) = (limits(integers, entries, 5), Set::default());
+        let limits = limits(integers, entries, 5);
+        let mut inserted = Set::default();
         let text = |(number, is_text): (i64, bool)| match is_text {
             true => format!("m{number}"),
             false => number.pow(3).to_string(),

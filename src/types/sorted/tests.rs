@@ -35,7 +35,8 @@ fn apply(op: &Op, map: &mut SortedMap<u16, u8>, model: &mut BTreeMap<u16, u8>) {
         }
         Op::Remove(key) => assert_eq!(map.remove(&key), model.remove_entry(&key)),
         Op::Change(key, value) => {
-            let (own, other) = (map.get_mut(&key), model.get_mut(&key));
+            let own = map.get_mut(&key);
+            let other = model.get_mut(&key);
             assert_eq!(own, other);
             own.into_iter().chain(other).for_each(|old| *old = value);
         }
@@ -49,7 +50,8 @@ proptest! {
         copied_after in 0..400_usize,
         (start, end) in (0..300_u16, 0..300_u16),
     ) {
-        let (mut map, mut model) = (SortedMap::default(), BTreeMap::new());
+        let mut map = SortedMap::default();
+        let mut model = BTreeMap::new();
         let mut copy = None;
         for (step, op) in ops.iter().enumerate() {
             if step == copied_after {

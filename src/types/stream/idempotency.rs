@@ -89,7 +89,8 @@ impl Idempotency {
     /// Sets the limits. If they change, all records are dropped, as in Redis.
     pub fn set_limits(&mut self, limits: IdmpLimits) {
         if limits != self.limits {
-            let (added, duplicates) = (self.added, self.duplicates);
+            let added = self.added;
+            let duplicates = self.duplicates;
             *self = Idempotency { added, duplicates, ..Idempotency::new(limits) };
         }
     }
@@ -117,7 +118,8 @@ impl Idempotency {
     /// Frees the expired records of at most `max_producers` producers. Returns the number of
     /// records freed.
     pub fn expire(&mut self, now: Millis, max_producers: usize) -> usize {
-        let (limits, before) = (self.limits, self.records);
+        let limits = self.limits;
+        let before = self.records;
         for _ in 0..max_producers {
             let due = self.by_age.first().filter(|((ms, _), ())| limits.is_expired(*ms, now));
             let Some(name) = due.map(|((_, name), ())| name.clone()) else { break };
@@ -163,7 +165,8 @@ impl Idempotency {
     #[must_use]
     pub fn tracked(&self, now: Millis) -> (usize, usize) {
         let is_expired = |ms| self.limits.is_expired(ms, now);
-        let (mut producers, mut records) = (self.producers.len(), self.records);
+        let mut producers = self.producers.len();
+        let mut records = self.records;
         let due = self.by_age.iter().take_while(|((ms, _), ())| is_expired(*ms));
         for producer in due.filter_map(|((_, name), ())| self.producers.get(&**name)) {
             let expired = producer.records().take_while(|(_, id)| is_expired(id.ms)).count();
@@ -206,7 +209,8 @@ impl Idempotency {
 
     /// Asserts that the indexes and totals agree with the records.
     pub(super) fn check(&self) {
-        let (mut records, mut bytes) = (0, 0);
+        let mut records = 0;
+        let mut bytes = 0;
         for (name, producer) in self.producers.iter() {
             let oldest = producer.oldest_ms().expect("a producer has a record");
             assert!(self.by_age.get(&(oldest, name.clone())).is_some());
@@ -224,7 +228,9 @@ impl Idempotency {
 /// that Redis derives on little-endian machines, so records that Redis made stay effective.
 #[must_use]
 pub fn content_id(fields: Added<'_>) -> [u8; 16] {
-    let (mut low, mut high, mut xor) = (0_u64, 0_u64, 0_u128);
+    let mut low = 0_u64;
+    let mut high = 0_u64;
+    let mut xor = 0_u128;
     for (name, value) in fields {
         let hash = hash_parts([name, &(name.len() as u64).to_le_bytes(), value]);
         low = low.wrapping_add(hash as u64);

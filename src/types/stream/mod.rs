@@ -225,7 +225,8 @@ impl Stream {
     /// Negative if ENTRIESREAD or XSETID left the group with more entries read than were added.
     #[must_use]
     pub fn lag(&self, group: &Group) -> Option<i64> {
-        let (ids, len) = (self.0.ids, self.0.len);
+        let ids = self.0.ids;
+        let len = self.0.len;
         let read = match group.entries_read {
             _ if ids.entries_added == 0 || len == 0 => return Some(0),
             _ if group.last_delivered.max(ids.max_deleted) < ids.first => return Some(len as i64),
@@ -391,7 +392,10 @@ impl Stream {
     /// Asserts the invariants.
     pub fn check(&self) {
         let inner = &*self.0;
-        let (mut len, mut bytes, mut last, mut first) = (0, 0, None, None);
+        let mut len = 0;
+        let mut bytes = 0;
+        let mut last = None;
+        let mut first = None;
         for (&id, pack) in inner.nodes.iter() {
             let (live, node_last) = node::parse(id, pack.bytes()).expect("a well formed node");
             assert!(last.is_none_or(|last| last < id), "nodes ascend");

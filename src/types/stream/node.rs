@@ -133,7 +133,8 @@ impl<'a> Node<'a> {
     }
 
     fn try_seek(&self, id: StreamId) -> Option<usize> {
-        let (list, mut at) = (self.list, self.entries_at);
+        let list = self.list;
+        let mut at = self.entries_at;
         while at < list.end() {
             let mut to = at;
             let (flags, here) = self.read_head(&mut to)?;
@@ -183,7 +184,8 @@ impl<'a> Node<'a> {
 
     /// The entry at `at`; None if it is not a well formed one.
     fn read_place(&self, at: usize) -> Option<Place<'a>> {
-        let (list, mut to) = (self.list, at);
+        let list = self.list;
+        let mut to = at;
         let (flags, id) = self.read_head(&mut to)?;
         let same = flags & SAME_FIELDS != 0;
         let left = match same {
@@ -320,7 +322,8 @@ pub(super) fn append(pack: &mut Pack, node: Summary, id: StreamId, fields: Added
 /// Marks the entries whose flags are at these offsets as deleted.
 pub(super) fn delete(pack: &mut Pack, node_id: StreamId, places: &[usize]) {
     let node = Node::of(node_id, pack);
-    let (live, deleted) = (node.live - places.len(), node.deleted + places.len());
+    let live = node.live - places.len();
+    let deleted = node.deleted + places.len();
     // Back to front, so that earlier offsets stay valid if an element changes its size.
     for &at in places.iter().rev() {
         let (flags, _) = Listpack::of(pack).entry(at).expect("an entry begins here");
@@ -349,7 +352,10 @@ pub fn is_deleted_node(id: StreamId, bytes: &[u8]) -> bool {
 fn validate(id: StreamId, bytes: &[u8]) -> Result<(usize, Option<StreamId>), Malformed> {
     let list = Listpack::parse(bytes)?;
     let node = Node::read(id, list).ok_or(Malformed)?;
-    let (mut at, mut last, mut live, mut deleted) = (node.entries_at, None, 0, 0);
+    let mut at = node.entries_at;
+    let mut last = None;
+    let mut live = 0;
+    let mut deleted = 0;
     while at < list.end() {
         let place = node.read_place(at).ok_or(Malformed)?;
         if place.id < id || last.is_some_and(|last| place.id <= last) {

@@ -158,7 +158,8 @@ mod tests {
     fn a_producer_agrees_with_a_queue_of_records() {
         let mut rng = Rng::from_seed(1);
         for max_size in [1, 5, 200] {
-            let (mut producer, mut model) = (Producer::default(), Vec::new());
+            let mut producer = Producer::default();
+            let mut model = Vec::new();
             for ms in 1000..3000 {
                 let number = rng.below(3 * max_size as u64);
                 let iid = number.to_string().repeat(1 + number as usize % 7).into_bytes();

@@ -296,7 +296,8 @@ proptest! {
         bounds in (0..40_u64, 0..3_u64, 0..40_u64, 0..3_u64),
     ) {
         let limits = limits(entries, bytes);
-        let (mut stream, mut model) = (Stream::default(), Model::new());
+        let mut stream = Stream::default();
+        let mut model = Model::new();
         let half = ops.len() / 2;
         let mut frozen = (stream.clone(), model.clone());
         let mut cursor = 0;

@@ -74,7 +74,8 @@ pub(super) const SHORT_BYTES: usize = 64;
 /// capacity: writing a fixed size and truncating is faster than three copies of variable size.
 #[inline]
 pub(super) fn push_short(arena: &mut Vec<u8>, next: u16, key: &[u8], value: &[u8]) {
-    let (at, [low, high]) = (arena.len(), next.to_le_bytes());
+    let at = arena.len();
+    let [low, high] = next.to_le_bytes();
     arena.extend_from_slice(&[0; SHORT_BYTES]);
     arena.truncate(at + 4 + key.len() + value.len());
     let (head, parts) = arena[at..].split_at_mut(4);

@@ -18,7 +18,8 @@ impl Table {
     /// All elements, in an order that stays the same until the table changes.
     #[must_use]
     pub fn iter(&self) -> Iter<'_> {
-        let (elements, segments) = (self.segment(0).elements(), self.segments[1..].iter());
+        let elements = self.segment(0).elements();
+        let segments = self.segments[1..].iter();
         Iter { elements, segments, left: self.len }
     }
 }

@@ -89,9 +89,12 @@ impl Table {
     pub fn sharing(hasher: KeyHasher, key_max: usize, (count, bytes): (usize, usize)) -> Table {
         let segment = Arc::new(Segment::new(0, key_max, count, bytes));
         let segment_bytes = segment.heap_bytes();
-        let (segments, starts) = (vec![Some(segment)], vec![0]);
+        let segments = vec![Some(segment)];
+        let starts = vec![0];
         let directory_bytes = directory_bytes(segments.len());
-        let (depth, deepest, len) = (0, 1, 0);
+        let depth = 0;
+        let deepest = 1;
+        let len = 0;
         Table { hasher, segments, starts, depth, deepest, len, segment_bytes, directory_bytes }
     }
 
@@ -268,7 +271,8 @@ impl Table {
         let before = self.segment(index).heap_bytes();
         let segment = self.segment_mut(index);
         let removed = segment.remove(hash, key, &hasher);
-        let (after, sparse) = (segment.heap_bytes(), segment.count() < MERGE_COUNT);
+        let after = segment.heap_bytes();
+        let sparse = segment.count() < MERGE_COUNT;
         self.segment_bytes = self.segment_bytes - before + after;
         if removed {
             self.len -= 1;
@@ -346,7 +350,8 @@ impl Table {
     /// at the end.
     pub fn scan(&self, cursor: u64, count: usize, mut emit: impl FnMut(&[u8], &[u8])) -> u64 {
         let mut position = cursor;
-        let (mut emitted, mut visited) = (0, 0);
+        let mut emitted = 0;
+        let mut visited = 0;
         while position >> POSITION_BITS == 0 {
             let index = self.home(position << (64 - POSITION_BITS));
             let segment = self.segment(index);
@@ -415,9 +420,13 @@ impl Table {
     pub fn check(&self) {
         assert_eq!(self.segments.len(), 1 << self.depth, "directory size");
         assert_eq!(self.starts.len(), self.segments.len(), "directory size");
-        let (mut index, mut len, mut bytes, mut deepest) = (0, 0, 0, 0);
+        let mut index = 0;
+        let mut len = 0;
+        let mut bytes = 0;
+        let mut deepest = 0;
         while index < self.segments.len() {
-            let (segment, span) = (self.segment(index), self.span(index));
+            let segment = self.segment(index);
+            let span = self.span(index);
             assert_eq!(index & (span - 1), 0, "a segment begins where its prefix does");
             assert!(self.segments[index + 1..index + span].iter().all(Option::is_none));
             assert!(self.starts[index..index + span].iter().all(|start| *start == index as u32));

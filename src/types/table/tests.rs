@@ -71,11 +71,14 @@ proptest! {
 
     #[test]
     fn a_table_agrees_with_a_map(ops in vec(op(), 0..40), seed in 0..4_u64) {
-        let (mut table, mut model) = (table(seed), Model::new());
-        let (mut frozen, mut frozen_model) = (table.clone(), model.clone());
+        let mut table = table(seed);
+        let mut model = Model::new();
+        let mut frozen = table.clone();
+        let mut frozen_model = model.clone();
         for (step, op) in ops.iter().enumerate() {
             if step == ops.len() / 2 {
-                (frozen, frozen_model) = (table.clone(), model.clone());
+                frozen = table.clone();
+                frozen_model = model.clone();
             }
             apply(op, &mut table, &mut model);
             table.check();
@@ -102,10 +105,12 @@ proptest! {
         between in vec(op(), 1..30),
         count in 1..300_usize,
     ) {
-        let (mut table, mut model) = (table(1), Model::new());
+        let mut table = table(1);
+        let mut model = Model::new();
         apply(&Op::Insert(0, before, 8), &mut table, &mut model);
         let mut stayed: BTreeSet<Vec<u8>> = model.keys().cloned().collect();
-        let (mut seen, mut cursor) = (BTreeSet::new(), 0);
+        let mut seen = BTreeSet::new();
+        let mut cursor = 0;
         let mut between = between.iter();
         loop {
             let next = table.scan(cursor, count, |key, _| {
@@ -131,7 +136,9 @@ fn a_scan_of_a_table_at_rest_returns_each_key_once() {
     for number in 0..20_000_u32 {
         table.insert(&number.to_le_bytes(), b"");
     }
-    let (mut seen, mut cursor, mut calls) = (Vec::new(), 0, 0);
+    let mut seen = Vec::new();
+    let mut cursor = 0;
+    let mut calls = 0;
     loop {
         cursor = table.scan(cursor, 10, |key, _| seen.push(key.to_vec()));
         calls += 1;
@@ -147,7 +154,8 @@ fn a_scan_of_a_table_at_rest_returns_each_key_once() {
 
 #[test]
 fn random_elements_come_from_everywhere() {
-    let (mut table, mut rng) = (table(4), Rng::from_seed(4));
+    let mut table = table(4);
+    let mut rng = Rng::from_seed(4);
     assert!(table.random(&mut rng).is_none());
     for number in 0..100_u8 {
         table.insert(&[number], b"");
@@ -206,7 +214,8 @@ fn defragmentation_moves_every_unshared_allocation_in_short_steps() {
         table.iter().flat_map(|(key, value)| [key.as_ptr(), value.as_ptr()]).collect()
     };
     let pass = |table: &mut Table| testing::pass(50, |at, defrag| table.defragment(at, defrag));
-    let (clone, before) = (table.clone(), addresses(&table));
+    let clone = table.clone();
+    let before = addresses(&table);
     assert_eq!((pass(&mut table).0, addresses(&table)), (2, before.clone()), "only the directory");
     drop(clone);
     let (moves, most) = pass(&mut table);
@@ -223,7 +232,8 @@ fn a_table_shrinks_with_its_elements() {
         let mut table = filled(20_000, &vec![7; value]);
         for number in 0..19_900_u32 {
             table.remove(&number.to_le_bytes());
-            let (bytes, len) = (table.heap_bytes(), table.len());
+            let bytes = table.heap_bytes();
+            let len = table.len();
             assert!(bytes <= 8192 + len * most, "{bytes} bytes for {len} elements");
         }
         table.check();

@@ -219,7 +219,8 @@ mod tests {
         for count in [1, BULK_COUNT, BULK_COUNT + 1, root_full, root_full + 1, root_full * 46 + 1] {
             let mut zset = numbered(count).into_big(&limits(128)).expect("distinct members");
             zset.check();
-            let (snapshot, mut expected) = (zset.clone(), contents(&zset));
+            let snapshot = zset.clone();
+            let mut expected = contents(&zset);
             assert_eq!(expected.len(), count);
             for ranks in [count / 3..count / 3 * 2, 0..count / 4, count / 8..usize::MAX] {
                 let removed = expected.drain(ranks.start..ranks.end.min(expected.len())).count();
@@ -234,7 +235,8 @@ mod tests {
     #[test]
     fn bulk_build_takes_no_more_memory_than_insertions() {
         for count in [129, 500, 900, 3000, 10_000] {
-            let (limits, mut inserted) = (limits(128), Zset::default());
+            let limits = limits(128);
+            let mut inserted = Zset::default();
             numbered(count)
                 .in_order()
                 .for_each(|(it, score)| _ = inserted.insert(it, score, &limits));
@@ -259,8 +261,10 @@ mod tests {
             ),
             entries in prop::sample::select(vec![0, 5, 64, 128]),
         ) {
-            let (limits, mut seen) = (limits(entries), BTreeSet::new());
-            let (mut elements, mut inserted) = (Elements::default(), Zset::default());
+            let limits = limits(entries);
+            let mut seen = BTreeSet::new();
+            let mut elements = Elements::default();
+            let mut inserted = Zset::default();
             for (number, width, score) in members {
                 let member = format!("{number:0width$}").into_bytes();
                 let score = [-0.0, 0.0, 0.1, -3.0, 1e18, f64::INFINITY][score];

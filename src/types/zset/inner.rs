@@ -237,7 +237,8 @@ impl<const INLINE: usize> Inner<INLINE> {
     }
 
     pub fn remove(&mut self, index: usize) -> Child {
-        let (score, len) = (self.scores.remove(index), self.lens.remove(index));
+        let score = self.scores.remove(index);
+        let len = self.lens.remove(index);
         let (member, node) = self.below.remove(index);
         Child { separator: Separator { score, member }, len, node }
     }

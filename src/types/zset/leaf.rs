@@ -219,12 +219,14 @@ pub(super) fn partition_point(
     leaf: &Leaf,
     mut before: impl FnMut(Entry<'_>) -> bool,
 ) -> (usize, usize) {
-    let (mut index, mut at) = (0, HEADER);
+    let mut index = 0;
+    let mut at = HEADER;
     while let Some((here, next)) = entry(leaf, at) {
         if !before(here) {
             break;
         }
-        (index, at) = (index + 1, next);
+        index = index + 1;
+        at = next;
     }
     (index, at)
 }
@@ -263,7 +265,8 @@ pub(super) fn from_sorted<'a>(entries: impl Iterator<Item = New<'a>> + Clone) ->
     let size = |new: New<'_>| size_of::<f64>() + new.shared.map_or(1 + new.entry.1.len(), |_| 2);
     let mut leaf = new();
     let mut pack = std::mem::replace(&mut leaf.pack, Pack::empty_listpack());
-    let (mut gap, mut count) = (pack.open_gap(HEADER, entries.clone().map(size).sum()), 0);
+    let mut gap = pack.open_gap(HEADER, entries.clone().map(size).sum());
+    let mut count = 0;
     for new in entries {
         let mut length = [0; 5];
         let (length, member) = encode(&mut leaf, new, &mut length);

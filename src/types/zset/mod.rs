@@ -364,8 +364,10 @@ impl Zset {
     /// If the bytes are not an ordered listpack of unique members and their scores.
     pub fn from_listpack(bytes: &[u8], limits: &Limits) -> Result<Zset, Malformed> {
         let list = Listpack::parse(bytes)?;
-        let (mut longest, mut last) = (0, None);
-        let (mut entries, [mut one, mut other]) = (list.iter(), [itoa::Buffer::new(); 2]);
+        let mut longest = 0;
+        let mut last = None;
+        let mut entries = list.iter();
+        let [mut one, mut other] = [itoa::Buffer::new(); 2];
         while let Some(member) = entries.next() {
             let score = entries.next().and_then(parse_score).ok_or(Malformed)?;
             longest = longest.max(member.len());
@@ -379,7 +381,8 @@ impl Zset {
         if has_duplicates(list.iter().step_by(2), &limits.hasher) {
             return Err(Malformed);
         }
-        let (pack, members) = (Pack::from_bytes(Form::Listpack, bytes), list.len() / 2);
+        let pack = Pack::from_bytes(Form::Listpack, bytes);
+        let members = list.len() / 2;
         let form = admission::admit(&pack, members, longest, 0, limits.zset);
         let mut zset = Zset(PackOr::pack(pack));
         match (form, zset.0.shape_mut()) {

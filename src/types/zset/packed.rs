@@ -34,8 +34,10 @@ pub(super) struct Found {
 }
 
 pub(super) fn find(pack: &Pack, member: &[u8]) -> Option<Found> {
-    let (list, needle) = (Listpack::of(pack), Needle::new(member));
-    let (mut at, mut rank) = (list.start(), 0);
+    let list = Listpack::of(pack);
+    let needle = Needle::new(member);
+    let mut at = list.start();
+    let mut rank = 0;
     if !list.may_contain(at, &needle) {
         return None;
     }
@@ -45,7 +47,8 @@ pub(super) fn find(pack: &Pack, member: &[u8]) -> Option<Found> {
             let score = parse_score(value).expect("a listpack's scores are numbers");
             return Some(Found { at, rank, score });
         }
-        (at, rank) = (next, rank + 1);
+        at = next;
+        rank = rank + 1;
     }
     None
 }

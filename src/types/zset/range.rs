@@ -51,7 +51,8 @@ impl<'a> Path<'a> {
     /// Descends to the entry with this rank, which must exist. Returns the path, the leaf and the
     /// entry's index.
     fn to(tree: &'a Tree, mut rank: usize) -> (Path<'a>, &'a Leaf, usize) {
-        let (mut children, mut lens) = (tree.root.children(), tree.root.lens());
+        let mut children = tree.root.children();
+        let mut lens = tree.root.lens();
         let mut path = SmallVec::new();
         loop {
             let mut index = 0;

@@ -120,7 +120,8 @@ fn a_large_tree_keeps_its_invariants() {
     let limits = limits(0, 0);
     for seed in 0..3 {
         let mut rng = Rng::from_seed(seed);
-        let (mut zset, mut model) = (Zset::default(), BTreeMap::new());
+        let mut zset = Zset::default();
+        let mut model = BTreeMap::new();
         for step in 0..20_000_u64 {
             let number = if seed == 0 { step } else { rng.below(30_000) };
             let score = if seed == 1 { 0 } else { number / 3 };
@@ -158,7 +159,8 @@ fn a_large_tree_keeps_its_invariants() {
 }
 
 fn filled(count: u32, len: usize) -> Zset {
-    let (mut zset, limits) = (Zset::default(), limits(128, 64));
+    let mut zset = Zset::default();
+    let limits = limits(128, 64);
     for number in 0..count {
         zset.insert(format!("{number:0len$}").as_bytes(), f64::from(number / 2), &limits);
     }
@@ -271,8 +273,10 @@ proptest! {
         entries in 0..100_usize,
     ) {
         let limits = limits(entries, 200);
-        let (mut zset, mut model) = (Zset::default(), Model::default());
-        let (mut frozen, mut cursor) = ((zset.clone(), Vec::new()), 0);
+        let mut zset = Zset::default();
+        let mut model = Model::default();
+        let mut frozen = (zset.clone(), Vec::new());
+        let mut cursor = 0;
         for (step, (op, defragment)) in ops.into_iter().enumerate() {
             if step == 250 {
                 frozen = (zset.clone(), model.0.clone());
@@ -316,7 +320,8 @@ proptest! {
         ranks in (0..220_usize, 0..220_usize),
     ) {
         let limits = limits(entries, 1000);
-        let (mut zset, mut model) = (Zset::default(), Model::default());
+        let mut zset = Zset::default();
+        let mut model = Model::default();
         for (member, score) in members {
             zset.insert(&member, score, &limits);
             model.insert(&member, score);

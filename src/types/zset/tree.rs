@@ -44,7 +44,8 @@ fn prefetch_child<const N: usize>(inner: &Inner<N>, index: usize, entry: Entry<'
 
 impl Default for Tree {
     fn default() -> Tree {
-        let (mut root, leaf) = (Root::default(), leaf::new());
+        let mut root = Root::default();
+        let leaf = leaf::new();
         let heap_bytes = leaf.heap_bytes();
         root.insert(0, Child { separator: Separator::lowest(), len: 0, node: Node::Leaf(leaf) });
         Tree { root, len: 0, heap_bytes }
@@ -159,7 +160,8 @@ impl Tree {
     /// of the entries and false for the rest.
     pub fn partition_point(&self, mut before: impl FnMut(Entry<'_>) -> bool) -> usize {
         let index = self.root.child_where(&mut before);
-        let (mut node, mut rank) = (self.root.node(index), self.root.len_before(index));
+        let mut node = self.root.node(index);
+        let mut rank = self.root.len_before(index);
         loop {
             match node {
                 Node::Leaf(pack) => return rank + leaf::partition_point(pack, before).0,
@@ -176,7 +178,8 @@ impl Tree {
     pub fn rank(&self, entry: Entry<'_>) -> usize {
         let index = self.root.child_of(entry);
         prefetch_child(&self.root, index, entry);
-        let (mut node, mut rank) = (self.root.node(index), self.root.len_before(index));
+        let mut node = self.root.node(index);
+        let mut rank = self.root.len_before(index);
         loop {
             match node {
                 Node::Leaf(pack) => {
@@ -316,7 +319,8 @@ fn defragment<const N: usize>(
         if end <= from {
             continue;
         }
-        let (from, (separator, node)) = (from.saturating_sub(start), inner.child_mut(index));
+        let from = from.saturating_sub(start);
+        let (separator, node) = inner.child_mut(index);
         if from == 0 {
             defrag.boxed_slice(separator);
         }
@@ -416,7 +420,8 @@ fn check_children<const N: usize>(
     last: &mut Option<(f64, Vec<u8>)>,
 ) -> (usize, usize) {
     assert!((1..=CHILDREN_MAX).contains(&inner.len()));
-    let (mut len, mut heap_bytes) = (0, inner.separator_bytes());
+    let mut len = 0;
+    let mut heap_bytes = inner.separator_bytes();
     for index in 0..inner.len() {
         let separator = inner.separator(index);
         if index > 0

@@ -33,7 +33,8 @@ fn a_shard_serves_while_a_quorum_of_its_nodes_is_up() {
     let checks = seeds::run(include_str!("availability_seeds.txt"), |seed| {
         let mut rng = Rng::from_seed(seed ^ 0xa7a1);
         let mut world = settled_in(seed, VERSION, &LAYOUTS);
-        let (shard, timing) = (first_shard(&mut world), world.plane.timing);
+        let shard = first_shard(&mut world);
+        let timing = world.plane.timing;
         let mut checks = 0;
         for _ in 0..ROUNDS {
             if rng.chance(0.5) {

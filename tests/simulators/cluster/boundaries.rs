@@ -82,7 +82,8 @@ pub fn settled_with(
     world.settings.blacklist_ttl = Millis::from_secs(5);
     configure(&mut world.settings);
     world.create_shards(sizes, with_slots, version);
-    let (common, is_mixed) = (pick(&mut rng, &Persistence::ALL), rng.chance(0.2));
+    let common = pick(&mut rng, &Persistence::ALL);
+    let is_mixed = rng.chance(0.2);
     for node in 0..world.nodes.len() {
         let persistence = if is_mixed { pick(&mut rng, &Persistence::ALL) } else { common };
         world.store(node).configure(persistence);
@@ -132,7 +133,8 @@ fn survive(seed: u64, tasks: &[Task]) -> Coverage {
 pub fn disturb(world: &mut World, rng: &mut Rng, chosen: &[Task], span: Millis) {
     world.plan = format!("plan: {chosen:?}\n{:?}\n{:?}", world.plane.timing, world.faults);
     world.aim.budget = 1 + rng.below(6) as u32;
-    let (end, strikes) = (world.now + span, pick(rng, &[0.0, 0.05, 0.15, 0.4]));
+    let end = world.now + span;
+    let strikes = pick(rng, &[0.0, 0.05, 0.15, 0.4]);
     while world.now < end {
         if rng.chance(0.5) {
             world.maintain(pick(rng, chosen));
@@ -154,7 +156,8 @@ fn no_change_of_the_cluster_loses_a_write_or_stops_a_shard() {
     let is_named = |task: &Task| names.as_ref().is_none_or(|it| it.contains(&variant(task)));
     let tasks: Vec<Task> = TASKS.iter().copied().filter(is_named).collect();
     let runs = seeds::run(include_str!("boundary_seeds.txt"), |seed| survive(seed, &tasks));
-    let (count, coverage) = (runs.len() as u64, Coverage::sum(runs));
+    let count = runs.len() as u64;
+    let coverage = Coverage::sum(runs);
     println!("{count} seeds\n{coverage}");
     if count >= COVERAGE_SEEDS {
         assert!(coverage.faults() > count && coverage.reached("term started") > 3 * count);
@@ -183,7 +186,8 @@ fn replies_that_are_not_confirmed_are_noticed() {
     let mut world = World::keeping_data(1, Shape { primaries: 3, replicas_each: 2 }, 1);
     world.create_cluster();
     world.run_until("the cluster is settled", Millis::from_secs(20), |it| it.unsettled().is_none());
-    (world.plane.clients.rate, world.plane.clients.confirms) = (1.0, false);
+    world.plane.clients.rate = 1.0;
+    world.plane.clients.confirms = false;
     world.run(Millis::from_secs(1));
     [3, 6].into_iter().for_each(|replica| world.network.cut_pair(0, replica));
     world.run(Millis(600));

@@ -68,7 +68,8 @@ impl Votes {
         if frame.body != Body::AuthAck {
             return Ok(());
         }
-        let (voter, epoch) = (frame.header.sender, frame.header.current_epoch.0);
+        let voter = frame.header.sender;
+        let epoch = frame.header.current_epoch.0;
         if durable_vote < epoch {
             return Err(format!("{voter} voted in epoch {epoch} but persisted {durable_vote}"));
         }
@@ -260,7 +261,8 @@ mod tests {
 
     #[test]
     fn keys_that_are_lost_duplicated_or_resurrected_are_found() {
-        let (mut keys, slot) = (Keys::default(), Slot::new(7).expect("a slot"));
+        let mut keys = Keys::default();
+        let slot = Slot::new(7).expect("a slot");
         assert!(keys.serve(slot, &[]).is_ok() && keys.serve(slot, &[3]).is_ok());
         assert!(keys.serve(slot, &[0, 1]).is_err());
         let all: BTreeSet<u64> = (0..3).map(|_| keys.answer(slot)).collect();

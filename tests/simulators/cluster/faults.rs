@@ -67,8 +67,12 @@ impl Faults {
             let share = (rng.below(1000) as f64 + 1.0) / 1000.0;
             if rng.chance(0.5) { highest * share } else { 0.0 }
         };
-        let (break_link, partition, crash) = (rate(0.01), rate(0.3), rate(0.05));
-        let (crash_between_actions, pause, clock_jump) = (rate(0.002), rate(0.05), rate(0.05));
+        let break_link = rate(0.01);
+        let partition = rate(0.3);
+        let crash = rate(0.05);
+        let crash_between_actions = rate(0.002);
+        let pause = rate(0.05);
+        let clock_jump = rate(0.05);
         Faults {
             delay_max: Millis([5, 50, 400][rng.index(3)]),
             break_link,

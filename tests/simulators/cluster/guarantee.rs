@@ -84,7 +84,8 @@ fn begin_without_a_replica(seed: u64) {
     let mut world = waiting_for(seed, needed, replicas);
     let (primary, replica) = (0, 3 * (1 + world.rng.index(replicas)));
     assert!(world.give_up(primary));
-    let (before, away) = (Millis(world.rng.below(150)), Millis(world.rng.below(4000)));
+    let before = Millis(world.rng.below(150));
+    let away = Millis(world.rng.below(4000));
     world.run(before);
     world.network.partition(world.nodes.len(), &[replica].into(), false);
     world.run(away);
@@ -165,7 +166,8 @@ fn a_forgotten_member_that_was_elected_gives_way_to_the_later_generation() {
     world.create_shards(&[2, 2, 2], 3, VERSION);
     world.store(3).configure(Persistence::Always);
     world.run_until("the guarantee is active", Millis::from_secs(30), is_settled);
-    let (primary, lost) = (world.id(0), world.id(3));
+    let primary = world.id(0);
+    let lost = world.id(3);
     world.crash(3);
     for node in world.running() {
         world.admin(node, &Admin::Forget(lost.to_string())).expect("a known node");
@@ -195,7 +197,8 @@ fn a_replica_is_not_promoted_in_a_shard_that_its_primary_has_joined_without_it()
     world.settings.require_full_coverage = false;
     world.create_shards(&[4, 2], 1, VERSION);
     world.run_until("the guarantee is active", Millis::from_secs(30), is_settled);
-    let (moved, replica) = (1, 5);
+    let moved = 1;
+    let replica = 5;
     world.network.partition(world.nodes.len(), &[replica].into(), false);
     world.admin(moved, &Admin::Replicate(world.id(0).to_string())).expect("an empty node");
     world.run(SECOND);
@@ -238,7 +241,8 @@ fn a_replica_that_never_connected_follows_the_successor_of_a_primary_without_slo
     let node = world.add_node();
     world.meet(node, 1);
     world.run(Millis::from_secs(3));
-    let (primary, successor) = (world.id(1), world.id(3));
+    let primary = world.id(1);
+    let successor = world.id(3);
     world.crash(1);
     world.admin(node, &Admin::Replicate(primary.to_string())).expect("an empty node");
     world.run_until("it has the new primary", Millis::from_secs(10), |world| {

@@ -40,7 +40,8 @@ fn survive(seed: u64, shape: Shape, moves_slots: bool) -> Tally {
     let mut world = World::new(seed, shape);
     world.create_cluster();
     world.faults = Faults::swarm(world.rng.next_u64());
-    (world.operator_moves_slots, world.serve_exclusively) = (moves_slots, !moves_slots);
+    world.operator_moves_slots = moves_slots;
+    world.serve_exclusively = !moves_slots;
     world.run(Millis::from_secs(25));
     world.heal();
     world.run_until("all nodes agree", Millis::from_secs(90), World::has_converged);

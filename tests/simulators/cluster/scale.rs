@@ -97,7 +97,8 @@ impl LargeCluster {
     }
 
     fn file(&self, of: usize) -> String {
-        let (primaries, mut text) = (self.primaries(), String::new());
+        let primaries = self.primaries();
+        let mut text = String::new();
         let mut nodes: Vec<(&String, usize)> = self.names.iter().zip(0..).collect();
         nodes.sort_unstable();
         for (name, node) in nodes {
@@ -106,7 +107,8 @@ impl LargeCluster {
                 None => ("master", "-"),
                 Some(rank) => ("slave", self.names[rank % primaries].as_str()),
             };
-            let (ip, epoch) = (LargeCluster::ip(node), node % primaries + 1);
+            let ip = LargeCluster::ip(node);
+            let epoch = node % primaries + 1;
             let address = format!("{ip}:6379@16379,,shard-id={}", self.names[node % primaries]);
             write!(text, "{name} {address} {myself}{role} {primary} 0 1 {epoch} connected")
                 .expect("writing to a String cannot fail");
@@ -152,12 +154,16 @@ impl LargeCluster {
                     self.schedule(UNREACHABLE_AFTER, Event::Reply { node: from, input });
                     return;
                 };
-                let (here, there) = (self.ends.len(), self.ends.len() + 1);
-                let (here, there) = (LinkId(here as u64), LinkId(there as u64));
+                let here = self.ends.len();
+                let there = self.ends.len() + 1;
+                let here = LinkId(here as u64);
+                let there = LinkId(there as u64);
                 self.ends.push(End { node: from, peer: there, is_open: true });
                 self.ends.push(End { node: to, peer: here, is_open: true });
-                let (near, far) = (LargeCluster::ip(from), ip.clone());
-                let (peer_ip, local_ip) = (near.clone(), far.clone());
+                let near = LargeCluster::ip(from);
+                let far = ip.clone();
+                let peer_ip = near.clone();
+                let local_ip = far.clone();
                 self.step(to, Input::Accepted { link: there, peer_ip, local_ip, is_tls: false });
                 let opened = Opened {
                     link: here,
@@ -262,11 +268,12 @@ impl LargeCluster {
 fn measure(count: usize) -> Measurements {
     let mut cluster = LargeCluster::new(count);
     cluster.run(Millis(START_EVERY.0 * count as u64) + SETTLES);
-    (cluster.messages, cluster.bytes) = (0, 0);
+    cluster.messages = 0;
+    cluster.bytes = 0;
     cluster.run(Millis::from_secs(COUNTED_S));
     let per_node_s = |sum: u64| sum as f64 / (COUNTED_S as f64 * count as f64);
-    let (messages_per_node_s, kilobytes_per_node_s) =
-        (per_node_s(cluster.messages), per_node_s(cluster.bytes) / 1000.0);
+    let messages_per_node_s = per_node_s(cluster.messages);
+    let kilobytes_per_node_s = per_node_s(cluster.bytes) / 1000.0;
     assert!(cluster.machines.iter().flatten().all(Machine::is_ok), "all was well");
     let gone = cluster.fail();
     let has_failed = |machine: &Machine, id: &NodeId| {

@@ -289,7 +289,8 @@ fn a_slot_move_waits_only_for_the_targets_fsync() {
     const MOVED: u16 = 100;
     let mut world = created(6, 0);
     let (source, target) = (world.id(0).to_string(), world.id(1).to_string());
-    let (before, began) = (world.tally.syncs, world.now);
+    let before = world.tally.syncs;
+    let began = world.now;
     for number in 0..MOVED {
         let steps = [
             (1, SetSlot::Importing(source.clone())),

@@ -53,8 +53,8 @@ fn stay_available(seed: u64, rng: &mut Rng) {
     if shards > 1 && rng.chance(0.5) {
         lose_primaries(&mut world, shards - rng.index(2));
     } else {
-        let (shard, timing) =
-            (Shard::of(&mut world, 0, keys_of_shard(0, shards)), world.plane.timing);
+        let shard = Shard::of(&mut world, 0, keys_of_shard(0, shards));
+        let timing = world.plane.timing;
         for _ in 0..3 {
             if rng.chance(0.5) {
                 world.heal_all_but(BTreeSet::new());

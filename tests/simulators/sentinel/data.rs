@@ -63,7 +63,8 @@ impl Data {
 
     /// Restarts the server from its files.
     pub fn reopen(&mut self, upstream: Option<usize>) {
-        let (me, disk) = (self.store.me, self.relay.storage.clone());
+        let me = self.store.me;
+        let disk = self.relay.storage.clone();
         self.store.restart(me, disk.saved.clone(), self.rng.fork());
         self.store.upstream = upstream;
         self.relay = Relay::new(me, disk);

@@ -126,9 +126,11 @@ fn no_epoch_from_a_peer_stops_elections_or_corrupts_the_file() {
     let limits = [1 << 32, 1 << 62, 3 << 61, i64::MAX as u64, u64::MAX - 1];
     for epoch in limits.into_iter().flat_map(|limit| [limit - 1, limit, limit + 1]) {
         let mut world = World::settled(1, &PATIENT);
-        let (target, peer) = (world.sentinels()[0], world.sentinels()[1]);
+        let target = world.sentinels()[0];
+        let peer = world.sentinels()[1];
         let id = world.ask(peer, &["myid"]).expect("an answer");
-        let (id, ip) = (String::from_utf8_lossy(id.text().expect("an id")), world.hosts.ip(peer));
+        let id = String::from_utf8_lossy(id.text().expect("an id"));
+        let ip = world.hosts.ip(peer);
         for (current, config) in [(0, epoch), (epoch, 0), (epoch, epoch)] {
             let hello = format!("{ip},26379,{id},{current},m,10.0.0.1,6379,{config}");
             world.request(target, Request::Hello(hello.into()));

@@ -65,7 +65,8 @@ impl Faults {
     /// The random faults that accompany those aimed at protocol steps: a lossy network and pauses,
     /// but few crashes.
     pub fn around_shards(rng: &mut Rng) -> Faults {
-        let (swarm, loses_quorums) = (Faults::swarm(rng), rng.chance(0.15));
+        let swarm = Faults::swarm(rng);
+        let loses_quorums = rng.chance(0.15);
         Faults {
             crash: if loses_quorums { swarm.crash } else { 0.0 },
             heal_partition: 0.02,
@@ -78,7 +79,8 @@ impl Faults {
     /// Like [`Faults::swarm`], plus deployment faults: changing addresses, lost data and wrong
     /// files.
     pub fn swarm_with_deployment(rng: &mut Rng) -> Faults {
-        let (faults, names_vanish) = (Faults::swarm(rng), rng.chance(0.5));
+        let faults = Faults::swarm(rng);
+        let names_vanish = rng.chance(0.5);
         let mut maybe = |value: f64| if rng.chance(0.6) { value } else { 0.0 };
         Faults {
             readdress: maybe(0.003),

@@ -91,7 +91,8 @@ fn random_group(seed: u64, rng: &mut Rng, sizes: &[usize]) -> World {
     let mut world = World::with_guarantee(seed, &shape);
     world.timing = Timing::draw(rng);
     world.clients.rate = pick(rng, &[0.05, 0.3]);
-    let (common, is_mixed) = (pick(rng, &Persistence::ALL), rng.chance(0.2));
+    let common = pick(rng, &Persistence::ALL);
+    let is_mixed = rng.chance(0.2);
     for place in world.servers() {
         world.store(place).configure(if is_mixed { pick(rng, &Persistence::ALL) } else { common });
         world.data(place).role_change = world.timing.role_change;
@@ -120,7 +121,8 @@ fn survive(seed: u64) -> Coverage {
 fn disturb(world: &mut World, rng: &mut Rng, tasks: &[Task], span: Millis) {
     world.plan = format!("plan: {tasks:?}\n{:?}\n{:?}", world.timing, world.faults);
     world.aim.budget = 1 + rng.below(6) as u32;
-    let (end, strikes) = (world.now + span, pick(rng, &[0.1, 0.3, 0.6]));
+    let end = world.now + span;
+    let strikes = pick(rng, &[0.1, 0.3, 0.6]);
     while world.now < end {
         if !tasks.is_empty() && rng.chance(0.3) {
             world.maintain(pick(rng, tasks));
@@ -139,7 +141,8 @@ fn disturb(world: &mut World, rng: &mut Rng, tasks: &[Task], span: Millis) {
 #[test]
 fn no_fault_or_change_loses_a_write_or_stops_the_group() {
     let runs = for_each_seed(survive);
-    let (count, coverage) = (runs.len() as u64, Coverage::sum(runs));
+    let count = runs.len() as u64;
+    let coverage = Coverage::sum(runs);
     println!("{count} seeds\n{coverage}");
     if count >= crate::sentinel::COVERAGE_SEEDS {
         assert!(coverage.faults() > count && coverage.reached("term started") > 2 * count);
@@ -203,12 +206,14 @@ fn a_group_serves_while_a_quorum_of_its_servers_is_up() {
         if world.shape.servers == 5 {
             (0..5).for_each(|place| world.set_wanted(place, 2));
         }
-        let (shard, timing) = (complete_shard(&mut world), world.timing);
+        let shard = complete_shard(&mut world);
+        let timing = world.timing;
         let mut checks = 0;
         for _ in 0..3 {
             if rng.chance(0.5) {
                 world.heal_all_but(BTreeSet::new());
-                (world.timing, world.faults) = (timing, Faults::around_shards(&mut rng));
+                world.timing = timing;
+                world.faults = Faults::around_shards(&mut rng);
                 let span = up_to(&mut rng, Millis::from_secs(15));
                 disturb(&mut world, &mut rng, &[Task::ChangeFsync], span);
             }

@@ -99,7 +99,8 @@ fn higher_config_epoch_for_an_empty_server_wipes_nothing() {
 #[test]
 fn majority_corrects_a_wrong_primary_under_the_current_config_epoch() {
     let mut world = World::settled(4, &Shape::SMALL);
-    let (wrong, new) = (world.sentinels()[0], fail_over(&mut world));
+    let wrong = world.sentinels()[0];
+    let new = fail_over(&mut world);
     reinstall(&mut world, 0);
     let mut file = world.first_file(wrong, 0);
     file.extend(world.disk(wrong).iter().filter(|line| line.contains("-epoch")).cloned());
@@ -159,7 +160,9 @@ fn primary_of_another_group_at_the_address_of_a_replica_is_left_alone() {
 #[test]
 fn server_that_was_monitored_by_mistake_keeps_its_data() {
     let mut world = World::settled(7, &Shape { groups: 2, servers: 2, ..Shape::SMALL });
-    let (new, wrong, other) = (fail_over(&mut world), world.sentinels()[0], world.hosts.host(2));
+    let new = fail_over(&mut world);
+    let wrong = world.sentinels()[0];
+    let other = world.hosts.host(2);
     for place in world.sentinels() {
         world.ask(place, &["remove", "m1"]);
     }

@@ -54,7 +54,8 @@ fn sentinels_agree_after_any_faults_and_never_make_two_primaries() {
 fn faults_of_deployments_wipe_no_group() {
     for_each_seed(|seed| {
         let naming = [Naming::Addresses, Naming::Resolved, Naming::Announced][(seed % 3) as usize];
-        let (groups, servers) = (1 + (seed % 4 / 3) as usize, 2 + (seed / 4 % 2) as usize);
+        let groups = 1 + (seed % 4 / 3) as usize;
+        let servers = 2 + (seed / 4 % 2) as usize;
         let mut world = World::settled(seed, &Shape { groups, servers, naming, ..Shape::SMALL });
         world.faults = Faults::swarm_with_deployment(&mut world.rng);
         world.run(Millis::from_secs(90));

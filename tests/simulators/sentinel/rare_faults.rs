@@ -36,7 +36,8 @@ fn isolate(world: &mut World, places: &[usize]) {
 
 /// Runs FAILOVER FORGET on `primary`.
 fn forget(world: &mut World, primary: Place, lost: Place) {
-    let (now, lost) = (world.now, world.stored(lost).me);
+    let now = world.now;
+    let lost = world.stored(lost).me;
     world.data(primary).step(now, Some(Input::Forget(lost)));
 }
 

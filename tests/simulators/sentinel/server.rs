@@ -89,7 +89,8 @@ impl Server {
 
     /// Records that the server has become a primary.
     pub fn forget_primary(&mut self) {
-        (self.follows, self.primary_host) = (None, None);
+        self.follows = None;
+        self.primary_host = None;
     }
 
     /// Looks up the primary's host again.
@@ -139,7 +140,8 @@ impl Server {
             }
             ["SLAVEOF", "NO", "ONE"] => {
                 let was_replica = self.follows.take().is_some();
-                (self.primary_host, self.is_elected) = (None, true);
+                self.primary_host = None;
+                self.is_elected = true;
                 if was_replica {
                     let before = std::mem::replace(&mut self.dataset.replid, ReplId::random(rng));
                     self.dataset.promoted_from = Some((before, self.offset));

@@ -117,7 +117,8 @@ impl Aim {
     }
 
     pub fn new(seed: u64) -> Aim {
-        let (rng, coverage) = (Rng::from_seed(!seed), Coverage::default());
+        let rng = Rng::from_seed(!seed);
+        let coverage = Coverage::default();
         Aim { rng, budget: 0, disarmed: BTreeSet::new(), armed: BTreeSet::new(), coverage }
     }
 

@@ -133,7 +133,8 @@ impl Store {
         self.data = data;
         self.notify(MemberEvent::FullSyncLoaded(stored.clone().map(|stored| stored.state)));
         if self.file.persistence == Persistence::Snapshots {
-            (self.file.points, self.file.old_data) = (vec![(self.data.end(), stored)], None);
+            self.file.points = vec![(self.data.end(), stored)];
+            self.file.old_data = None;
         }
     }
 
@@ -171,7 +172,8 @@ impl Store {
         let (end, stored) =
             if *persistence == Persistence::None { (0, None) } else { points[kept].clone() };
         let data = old_data.as_ref().unwrap_or(&self.data).until(end, rng.fork());
-        let (persistence, reached) = (*persistence, *reached);
+        let persistence = *persistence;
+        let reached = *reached;
         let version = self.installed;
         *self = Store {
             file: File {

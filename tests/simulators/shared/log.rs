@@ -118,7 +118,8 @@ impl Dataset {
     }
 
     pub fn last_record(&self) -> Option<RecordId> {
-        let (lineage, serial) = (self.lineage()?, self.records.last()?.serial);
+        let lineage = self.lineage()?;
+        let serial = self.records.last()?.serial;
         Some(RecordId { lineage, group: self.group, index: self.records.len() - 1, serial })
     }
 

@@ -99,7 +99,8 @@ pub fn change_role(world: &mut impl Deployment, node: usize) -> Option<(RoleOrde
 
 /// The periodic work of a server that is awake.
 pub fn poll<D: Deployment>(world: &mut D, node: usize) {
-    let (timing, mut rng) = (world.timing(), world.rng().fork());
+    let timing = world.timing();
+    let mut rng = world.rng().fork();
     world.store(node).tend_file(timing, &mut rng);
     let store = world.store(node);
     store.must_be_intact &= store.member.requires_quorum();
@@ -113,7 +114,8 @@ pub fn poll<D: Deployment>(world: &mut D, node: usize) {
 /// only after this.
 pub fn report_appended(world: &mut impl Deployment, node: usize) {
     let store = world.store(node);
-    let (from, is_primary) = (store.reported, store.upstream.is_none());
+    let from = store.reported;
+    let is_primary = store.upstream.is_none();
     store.reported = store.end();
     if is_primary && from < store.reported {
         let steps = store.data.after(from).iter().filter_map(|record| record.entry.step());
@@ -124,7 +126,8 @@ pub fn report_appended(world: &mut impl Deployment, node: usize) {
 }
 
 fn lead(world: &mut impl Deployment, node: usize) {
-    let (now, pings) = (world.now(), world.rng().below(PERIOD.0) < POLL.0);
+    let now = world.now();
+    let pings = world.rng().below(PERIOD.0) < POLL.0;
     let store = world.store(node);
     if pings && !store.acknowledged.is_empty() || store.end() == 0 {
         store.data.push(Entry::Ping);
@@ -176,11 +179,14 @@ fn connect<D: Deployment>(world: &mut D, node: usize, primary: usize) -> Option<
     if !passes || !world.is_awake(primary) || !world.accepts_replica(primary, node) {
         return None;
     }
-    let (now, clock, delay) = (world.now(), world.clock(primary), world.delay());
+    let now = world.now();
+    let clock = world.clock(primary);
+    let delay = world.delay();
     let store = world.store(node);
     let identity = store.member.handshake_identity(store.wanted > 0);
     let there = world.store(primary);
-    let (session, end) = (there.session, there.end());
+    let session = there.session;
+    let end = there.end();
     there.upstream.is_none().then_some(())?;
     let stage = match identity {
         Some(it) => Stage::Greeted(there.member.on_handshake(clock, it, !D::IS_CLUSTER, end)?),
@@ -204,7 +210,8 @@ fn ends_group(log: &Dataset, group: GroupId) -> bool {
 
 /// Ends the link's stage, if it can end. Returns whether the link stays open.
 fn advance<D: Deployment>(world: &mut D, node: usize, link: &mut Link) -> bool {
-    let (now, timing) = (world.now(), world.timing());
+    let now = world.now();
+    let timing = world.timing();
     match std::mem::replace(&mut link.stage, Stage::Persisting) {
         Stage::Greeted(reply) => {
             link.term = reply.term();
@@ -311,7 +318,8 @@ fn stream(world: &mut impl Deployment, node: usize, link: &mut Link, is_heard: b
         return false; // it has crashed while it applied a record
     }
     let store = world.store(node);
-    let (offset, member) = (store.end(), link.is_member.then_some((store.me, link.term)));
+    let offset = store.end();
+    let member = link.is_member.then_some((store.me, link.term));
     let Ok(may_acknowledge) = store.member.acknowledges(offset) else { return false };
     let offset = offset.min(store.member.fsync_limit().unwrap_or(offset));
     if !store.must_be_intact && !store.is_shutting_down && store.member.requires_quorum() {
@@ -319,7 +327,8 @@ fn stream(world: &mut impl Deployment, node: usize, link: &mut Link, is_heard: b
     }
     if may_acknowledge && stream.acknowledged < Some(offset) && world.can_pass(node, link.primary) {
         stream.acknowledged = Some(offset);
-        let (due, session) = (now + world.delay(), link.session);
+        let due = now + world.delay();
+        let session = link.session;
         let acknowledgement = Acknowledgement { due, session, replica: node, member, offset };
         world.store(link.primary).arriving.push(acknowledgement);
     }

@@ -17,7 +17,8 @@ pub fn run_up_to<T>(last: u64, recorded: &str, test: impl Fn(u64) -> T) -> Vec<T
         let log = tracing_subscriber::fmt().with_max_level(tracing::Level::DEBUG);
         drop(log.without_time().with_ansi(false).with_target(false).with_test_writer().try_init());
     }
-    let (mut results, mut failed) = (Vec::new(), Vec::new());
+    let mut results = Vec::new();
+    let mut failed = Vec::new();
     for seed in selected(last, recorded) {
         match catch_unwind(AssertUnwindSafe(|| test(seed))) {
             Ok(result) => results.push(result),

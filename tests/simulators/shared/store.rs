@@ -72,7 +72,8 @@ impl fmt::Display for Store {
         let persistence = self.file.persistence;
         let Store { wanted, upstream, must_be_intact, member, .. } = self;
         let committed = member.commit_offset();
-        let (end, lineage) = (self.end(), self.data.lineage().map(|it| it % 1000));
+        let end = self.end();
+        let lineage = self.data.lineage().map(|it| it % 1000);
         let entry = self.data.membership().map_or(String::new(), ToString::to_string);
         let report = member.report().map(|it| (it.guarantee, it.is_intact, it.problem));
         writeln!(
@@ -205,7 +206,8 @@ impl Store {
             self.read_index.end_tenure();
         }
         if self.upstream.replace(primary) != Some(primary) {
-            (self.link, self.connect_at) = (None, Millis::ZERO);
+            self.link = None;
+            self.connect_at = Millis::ZERO;
             self.end_session();
         }
     }

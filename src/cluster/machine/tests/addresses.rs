@@ -26,7 +26,8 @@ impl Fixture {
 
     /// `peer` connects to this node at `local_ip` and sends a heartbeat.
     fn reached_at(&mut self, peer: char, local_ip: &str, kind: HeartbeatKind) {
-        let (link, peer_ip) = (self.new_link(), "10.0.0.2".to_owned());
+        let link = self.new_link();
+        let peer_ip = "10.0.0.2".to_owned();
         self.step(Input::Accepted { link, peer_ip, local_ip: local_ip.to_owned(), is_tls: false });
         let header = self.header_of(peer);
         self.receive_on(link, header, heartbeat(kind, vec![]));
@@ -36,7 +37,8 @@ impl Fixture {
 #[test]
 fn an_address_changes_only_when_the_node_answers_at_the_new_one() {
     let mut fixture = Fixture::new();
-    let (known, inbound) = (fixture.links[&id('b')].0, fixture.accept("10.0.9.2"));
+    let known = fixture.links[&id('b')].0;
+    let inbound = fixture.accept("10.0.9.2");
     fixture.actions.clear();
     let header = fixture.header_of('b');
     fixture.receive_on(inbound, header.clone(), heartbeat(HeartbeatKind::Ping, vec![]));
@@ -155,8 +157,10 @@ fn an_unreachable_node_is_probed_by_hostname() {
     fixture.advance_clock(Millis(2000), "cde");
     let probes = fixture.probes();
     assert_eq!(probes[0].1, "b.example");
-    let (link, ip) = (fixture.new_link(), "b.example".to_owned());
-    let (peer_ip, local_ip) = ("10.0.5.5".to_owned(), String::new());
+    let link = fixture.new_link();
+    let ip = "b.example".to_owned();
+    let peer_ip = "10.0.5.5".to_owned();
+    let local_ip = String::new();
     let opened = Opened { link, ip, bus_port: 16379, peer_ip, local_ip, is_tls: false };
     let attempt = fixture.machine.bus.probe_attempts()[0];
     fixture.step(Input::Connected { node: attempt, opened });
@@ -169,7 +173,8 @@ fn an_unreachable_node_is_probed_by_hostname() {
 fn own_ip_is_not_learned_from_an_outbound_link() {
     let mut fixture = Fixture::new();
     fixture.reached_at('b', "10.0.9.1", HeartbeatKind::Meet);
-    let (outbound, header) = (fixture.links[&id('c')].0, fixture.header_of('c'));
+    let outbound = fixture.links[&id('c')].0;
+    let header = fixture.header_of('c');
     fixture.receive_on(outbound, header, heartbeat(HeartbeatKind::Meet, vec![]));
     assert_eq!(fixture.my_ip(), "10.0.9.1");
 }

@@ -331,7 +331,8 @@ fn the_longest_node_timeout_does_not_overflow_the_age_limit() {
 fn a_candidate_asks_again_as_soon_as_it_learns_the_epoch_of_its_primary() {
     for (subject, first, count) in [('b', 100, 2), ('d', 300, 1)] {
         let mut fixture = informed_candidate();
-        let (node, slots) = (id(subject), slots(first..first + 100));
+        let node = id(subject);
+        let slots = slots(first..first + 100);
         let update = Body::Update { config_epoch: ConfigEpoch(5), node, slots };
         fixture.receive(fixture.header_of('c'), update);
         fixture.advance_clock(Millis(100), "cde");

@@ -94,7 +94,8 @@ fn an_empty_primary_votes_for_its_replica_and_becomes_its_replica() {
     fixture.receive(header.clone(), Body::AuthRequest);
     assert!(fixture.sent_to('b').iter().any(|frame| frame.body == Body::AuthAck));
 
-    let (config_epoch, flags) = (ConfigEpoch(9), NodeFlags::PRIMARY);
+    let config_epoch = ConfigEpoch(9);
+    let flags = NodeFlags::PRIMARY;
     let header = Header { config_epoch, flags, primary: None, ..header };
     fixture.receive(header, heartbeat(HeartbeatKind::Pong, vec![]));
     assert_eq!(fixture.machine.table().me().primary, Some(id('b')));

@@ -206,8 +206,8 @@ fn a_failure_that_a_primary_announced_itself_ends_when_it_becomes_a_replica() {
 #[test]
 fn slots_keep_an_owner_when_the_demoted_primary_is_heard_before_its_successor() {
     let mut fixture = Fixture::new();
-    let (flags, config_epoch) =
-        (NodeFlags::REPLICA | NodeFlags::MYSELF, crate::base::ConfigEpoch(9));
+    let flags = NodeFlags::REPLICA | NodeFlags::MYSELF;
+    let config_epoch = crate::base::ConfigEpoch(9);
     let demoted = Header { primary: Some(id('e')), flags, config_epoch, ..fixture.header_of('b') };
     fixture.receive(demoted, heartbeat(HeartbeatKind::Ping, Vec::new()));
     assert_eq!(fixture.owner(100), Some(id('e')));

@@ -182,7 +182,8 @@ impl Fuzzer {
                 }
                 Action::StopReplicating => self.take(Input::Promoted),
                 Action::Connect { node, ip, bus_port } if self.rng.chance(0.7) => {
-                    let (link, local_ip) = (self.fixture.new_link(), "10.0.0.1".to_owned());
+                    let link = self.fixture.new_link();
+                    let local_ip = "10.0.0.1".to_owned();
                     self.links.push(link);
                     let opened =
                         Opened { link, peer_ip: ip.clone(), ip, bus_port, local_ip, is_tls: false };
@@ -206,7 +207,8 @@ impl Fuzzer {
 
     /// Runs a random admin command that may name any node, including one in handshake.
     fn operate(&mut self) {
-        let (node, slot) = (self.any_id().to_string(), Slot::new(150).expect("a slot"));
+        let node = self.any_id().to_string();
+        let slot = Slot::new(150).expect("a slot");
         let command = match self.rng.below(5) {
             0 => Admin::SetSlot(slot, SetSlot::Node(node)),
             1 => Admin::SetSlot(slot, SetSlot::Importing(node)),
@@ -247,7 +249,8 @@ proptest! {
 
 #[test]
 fn a_peer_cannot_grow_the_list_of_forgotten_nodes_beyond_a_frame() {
-    let (mut fixture, mut rng) = (Fixture::new(), Rng::from_seed(1));
+    let mut fixture = Fixture::new();
+    let mut rng = Rng::from_seed(1);
     for _ in 0..crate::cluster::gossip::NODES_MAX {
         fixture.machine.bus.ban(NodeId::random(&mut rng), Millis::MAX);
     }

@@ -22,8 +22,10 @@ fn grants_lease(fixture: &mut Fixture, peer: char, header: Header) -> bool {
 
 /// The header that e sends after it has taken over.
 fn as_new_primary(fixture: &Fixture) -> Header {
-    let (config_epoch, current_epoch) = (ConfigEpoch(6), Epoch(6));
-    let (flags, slots) = (NodeFlags::PRIMARY, slots(100..200));
+    let config_epoch = ConfigEpoch(6);
+    let current_epoch = Epoch(6);
+    let flags = NodeFlags::PRIMARY;
+    let slots = slots(100..200);
     Header { config_epoch, current_epoch, flags, slots, primary: None, ..fixture.header_of('e') }
 }
 
@@ -76,7 +78,8 @@ fn an_unknown_primary_gets_no_lease_for_slots_with_a_newer_owner() {
     for (epoch, claimed, is_denied) in [(1, 150..160, true), (5, 150..160, false), (1, 0..0, false)]
     {
         let mut fixture = Fixture::new();
-        let (config_epoch, slots) = (ConfigEpoch(epoch), slots(claimed));
+        let config_epoch = ConfigEpoch(epoch);
+        let slots = slots(claimed);
         let header = Header { config_epoch, slots, ..fixture.header_of('f') };
         let link = fixture.accept("10.0.0.9");
         fixture.receive_on(link, header, heartbeat(HeartbeatKind::Ping, vec![]));

@@ -11,7 +11,8 @@ use crate::shard::{Exit, Group, Leading, MessageKind, Output, ShardMessage, Term
 #[test]
 fn a_node_without_a_record_of_a_group_replies_gone_only_to_a_probe_from_another_shard() {
     let mut rng = Rng::from_seed(1);
-    let (group, shards) = (GroupId::random(&mut rng), [(); 2].map(|()| ReplId::random(&mut rng)));
+    let group = GroupId::random(&mut rng);
+    let shards = [(); 2].map(|()| ReplId::random(&mut rng));
     for (shard, is_member, is_gone) in [(1, false, true), (0, false, false), (1, true, false)] {
         let mut fixture = Fixture::new();
         fixture.machine.cx.table.edit_me().shard = Some(shards[0]);
@@ -30,7 +31,8 @@ fn a_node_without_a_record_of_a_group_replies_gone_only_to_a_probe_from_another_
 #[test]
 fn a_leader_without_slots_announces_itself_to_a_rival_while_it_ends_its_group() {
     let mut rng = Rng::from_seed(1);
-    let (group, shard) = (GroupId::random(&mut rng), ReplId::random(&mut rng));
+    let group = GroupId::random(&mut rng);
+    let shard = ReplId::random(&mut rng);
     let mut fixture = Fixture::with(&NODES.replace(" 0-99", ""), Settings::default());
     fixture.machine.cx.table.edit_me().shard = Some(shard);
     let rival = fixture.machine.cx.table.edit(id('b'));
@@ -56,7 +58,8 @@ fn replica_of_a_failed_former_primary_is_electable_and_that_of_a_live_one_is_not
         if has_failed {
             fixture.receive(fixture.header_of('c'), Body::Fail(id('b')));
         }
-        let (machine, shard) = (&mut fixture.machine, ReplId::random(&mut Rng::from_seed(1)));
+        let machine = &mut fixture.machine;
+        let shard = ReplId::random(&mut Rng::from_seed(1));
         for node in ['a', 'b', 'e'] {
             machine.cx.table.edit(id(node)).shard = Some(shard);
         }
@@ -69,14 +72,16 @@ fn replica_of_a_failed_former_primary_is_electable_and_that_of_a_live_one_is_not
 #[test]
 fn replaced_primary_ignores_that_a_member_has_left_for_its_successor() {
     let mut rng = Rng::from_seed(1);
-    let (group, shards) = (GroupId::random(&mut rng), [(); 2].map(|()| ReplId::random(&mut rng)));
+    let group = GroupId::random(&mut rng);
+    let shards = [(); 2].map(|()| ReplId::random(&mut rng));
     for (shard, is_admitted) in [(0, false), (1, true)] {
         let mut fixture = Fixture::with(&NODES.replace(" 0-99", ""), Settings::default());
         let cx = &mut fixture.machine.cx;
         cx.table.edit_me().shard = Some(shards[0]);
         cx.table.edit(id('b')).shard = Some(shards[shard]);
         let kind = MessageKind::Gone { exit: Exit::Left, voted_term: None };
-        let (member, gone) = (cx.table.get(id('e')), ShardMessage { group: Some(group), kind });
+        let member = cx.table.get(id('e'));
+        let gone = ShardMessage { group: Some(group), kind };
         assert_eq!(admits(cx, member.expect("known"), &gone), is_admitted);
     }
 }

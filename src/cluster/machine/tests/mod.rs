@@ -155,7 +155,8 @@ impl Fixture {
     /// The machine's attempt to reach `node` at that address succeeds.
     fn connected(&mut self, node: NodeId, ip: &str) -> LinkId {
         let link = self.new_link();
-        let (peer_ip, local_ip) = (ip.to_owned(), "10.0.0.1".to_owned());
+        let peer_ip = ip.to_owned();
+        let local_ip = "10.0.0.1".to_owned();
         let opened =
             Opened { link, ip: ip.to_owned(), bus_port: 16379, peer_ip, local_ip, is_tls: false };
         self.step(Input::Connected { node, opened });
@@ -170,7 +171,8 @@ impl Fixture {
     /// A peer connects from this IP.
     fn accept(&mut self, ip: &str) -> LinkId {
         let link = self.new_link();
-        let (peer_ip, local_ip) = (ip.to_owned(), "10.0.0.1".to_owned());
+        let peer_ip = ip.to_owned();
+        let local_ip = "10.0.0.1".to_owned();
         self.step(Input::Accepted { link, peer_ip, local_ip, is_tls: false });
         link
     }
@@ -194,7 +196,8 @@ impl Fixture {
     /// The header that the peer would send if the machine's table were up to date.
     fn header_of(&self, peer: char) -> Header {
         let peer = id(peer);
-        let (table, known) = (self.machine.table(), self.node(peer));
+        let table = self.machine.table();
+        let known = self.node(peer);
         let shown = known.map(|node| table.primary_of(node));
         let role = if known.is_some_and(Node::is_replica) {
             NodeFlags::REPLICA

@@ -23,7 +23,8 @@ fn is_confirmed(fixture: &Fixture) -> bool {
 
 /// The unknown node f answers at b's address.
 fn reuse_address(fixture: &mut Fixture) {
-    let (link, header) = (fixture.links[&id('b')].0, fixture.header_of('f'));
+    let link = fixture.links[&id('b')].0;
+    let header = fixture.header_of('f');
     fixture.receive_on(link, header, heartbeat(HeartbeatKind::Pong, vec![]));
 }
 

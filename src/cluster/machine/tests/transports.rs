@@ -5,15 +5,19 @@ use super::*;
 impl Fixture {
     /// The machine's attempt to reach a peer succeeds with TLS.
     fn connected_with_tls(&mut self, peer: char) -> LinkId {
-        let (link, ip) = (self.new_link(), self.ip_of(id(peer)));
-        let (peer_ip, local_ip) = (ip.clone(), "10.0.0.1".to_owned());
+        let link = self.new_link();
+        let ip = self.ip_of(id(peer));
+        let peer_ip = ip.clone();
+        let local_ip = "10.0.0.1".to_owned();
         let opened = Opened { link, ip, bus_port: 16379, peer_ip, local_ip, is_tls: true };
         self.step(Input::Connected { node: id(peer), opened });
         link
     }
 
     fn accept_with_tls(&mut self, peer: char) -> LinkId {
-        let (link, peer_ip, local_ip) = (self.new_link(), self.ip_of(id(peer)), "10.0.0.1".into());
+        let link = self.new_link();
+        let peer_ip = self.ip_of(id(peer));
+        let local_ip = "10.0.0.1".into();
         self.step(Input::Accepted { link, peer_ip, local_ip, is_tls: true });
         link
     }

@@ -30,7 +30,8 @@ fn log_new_owner(owner: NodeId, epoch: ConfigEpoch, slots: &SlotSet) {
 /// The slots whose state a node's claims may change: those that it claims but does not own, owns
 /// but does not claim, or claims while they are in `not_claimed`. Scans the bitmaps once.
 fn slots_to_examine(claims: &SlotSet, owned: &SlotSet, not_claimed: &SlotSet) -> Vec<Slot> {
-    let (claims, owned) = (claims.as_bytes(), owned.as_bytes());
+    let claims = claims.as_bytes();
+    let owned = owned.as_bytes();
     let mut looked_at = [0; SlotSet::BYTES];
     for (at, byte) in looked_at.iter_mut().enumerate() {
         *byte = (claims[at] ^ owned[at]) | (claims[at] & not_claimed.as_bytes()[at]);
@@ -58,7 +59,8 @@ impl ByEpoch {
         epoch: ConfigEpoch,
         claims: &SlotSet,
     ) -> bool {
-        let (my_id, my_primary) = (cx.my_id(), cx.table.primary_of(cx.table.me()).id);
+        let my_id = cx.my_id();
+        let my_primary = cx.table.primary_of(cx.table.me()).id;
         let Some(node) = cx.table.get(subject).filter(|it| !it.is_me()) else { return false };
         if node.slots == *claims && cx.table.not_claimed().is_empty() {
             return false; // nearly every heartbeat
@@ -67,8 +69,9 @@ impl ByEpoch {
         let is_stale = epoch < node.config_epoch;
         let is_same_shard = cx.table.shares_shard(subject, my_primary);
         let given = jobs.given_to(cx, subject, epoch);
-        let (mut lost, mut moved, mut losers) =
-            (SlotSet::empty(), SlotSet::empty(), BTreeSet::new());
+        let mut lost = SlotSet::empty();
+        let mut moved = SlotSet::empty();
+        let mut losers = BTreeSet::new();
         for slot in slots_to_examine(claims, &node.slots, &cx.table.not_claimed()) {
             let owner_id = cx.table.owner_id(slot);
             if is_stale && owner_id.is_some() {
@@ -145,7 +148,8 @@ impl ByEpoch {
     /// Drops the records of old slot losses. If the primary kept streaming for [`REMOVAL_MAX`]
     /// after a loss, this replica has received the deletion of the keys.
     fn forget_old_losses(&mut self, cx: &Context) {
-        let (now, age_max) = (cx.now, Millis(REMOVAL_MAX.0.saturating_add(cx.dataset.age.0)));
+        let now = cx.now;
+        let age_max = Millis(REMOVAL_MAX.0.saturating_add(cx.dataset.age.0));
         self.lost_lately.retain(|(at, _)| now.since(*at) <= age_max);
     }
 

@@ -61,8 +61,8 @@ impl ByLog {
         }
         let missing = state.owned.without(&cx.table.me().slots);
         self.track_unclaimed(cx, &missing);
-        let (claimable, returned) =
-            (self.claimable(cx, jobs, state), to_return(cx, state, &missing));
+        let claimable = self.claimable(cx, jobs, state);
+        let returned = to_return(cx, state, &missing);
         if !claimable.is_empty() {
             self.after_barrier(cx, Step::Claim);
         } else if !returned.is_empty() {
@@ -157,7 +157,8 @@ impl ByLog {
     }
 
     fn claim_above(&mut self, cx: &mut Context, slots: &SlotSet, epoch: Option<ConfigEpoch>) {
-        let (me, slots) = (cx.my_id(), slots.without(&cx.table.me().slots));
+        let me = cx.my_id();
+        let slots = slots.without(&cx.table.me().slots);
         if slots.is_empty() {
             return;
         }
@@ -272,7 +273,8 @@ pub(super) fn live_claimant(cx: &Context, slots: &SlotSet) -> Option<NodeId> {
 /// Sets the MIGRATING and IMPORTING states of the slot map to those of the log.
 pub(super) fn copy_open_slots(cx: &mut Context, state: &SlotState) {
     let mine = cx.table.served_by();
-    let (mut migrating, mut importing) = (BTreeMap::new(), BTreeMap::new());
+    let mut migrating = BTreeMap::new();
+    let mut importing = BTreeMap::new();
     let mut primaries = BTreeMap::new();
     for (slot, open) in &state.open {
         let (OpenSlot::Migrating(node) | OpenSlot::Importing(node)) = *open;

@@ -180,7 +180,8 @@ impl ByLog {
         change: Change,
         is_empty: bool,
     ) -> Result<bool, JobError> {
-        let (me, slots) = (cx.my_id(), SlotSet::from_iter([slot]));
+        let me = cx.my_id();
+        let slots = SlotSet::from_iter([slot]);
         let state = cx.slot_state();
         let is_owned = state.is_some_and(|state| state.owned.contains(slot));
         let is_released = state.is_some_and(|state| state.released().contains(slot));
@@ -275,7 +276,8 @@ impl ByLog {
     /// even if it has failed: its successor may still have keys there.
     fn obtain_slot(&mut self, cx: &mut Context, number: u64, slot: Slot, asked: Asked) {
         let Some(state) = cx.slot_state() else { return };
-        let (slots, bump) = (SlotSet::from_iter([slot]), state.open.contains_key(&slot));
+        let slots = SlotSet::from_iter([slot]);
+        let bump = state.open.contains_key(&slot);
         let assign = &[Step::Assign { slots: slots.clone(), bump }];
         // A slot has no owner in the slot map for a moment when its shard fails over.
         let named = || cx.table.get(*cx.table.open().importing.get(&slot)?);

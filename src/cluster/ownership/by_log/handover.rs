@@ -57,7 +57,8 @@ impl ByLog {
         let slots = SlotSet::from_iter([slot]);
         match purpose {
             Purpose::Release(target, log) if is_empty => {
-                let (target_log, epoch) = (Some(log), cx.table.me().config_epoch);
+                let target_log = Some(log);
+                let epoch = cx.table.me().config_epoch;
                 let release = Release { job: None, slots, target, target_log, epoch };
                 self.release(cx, state.next_transfer(term), release);
             }

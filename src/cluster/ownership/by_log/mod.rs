@@ -228,8 +228,10 @@ impl ByLog {
         self.waiting.clear();
         self.open.clear();
         self.gains.clear();
-        (self.decided_at, self.twin) = (cx.now, None);
-        (self.unclaimed, self.conflicts) = (None, SlotSet::empty());
+        self.decided_at = cx.now;
+        self.twin = None;
+        self.unclaimed = None;
+        self.conflicts = SlotSet::empty();
         self.commands.fail_uncommitted();
     }
 
@@ -282,7 +284,8 @@ impl ByLog {
             cx.table.open().migrating.iter().map(|(at, to)| (*at, OpenSlot::Migrating(*to)));
         let importing =
             cx.table.open().importing.iter().map(|(at, of)| (*at, OpenSlot::Importing(*of)));
-        let (owned, open) = (me.slots.clone(), migrating.chain(importing).collect());
+        let owned = me.slots.clone();
+        let open = migrating.chain(importing).collect();
         tracing::info!(slots = owned.len(), "slot ownership is now recorded in the shard's log");
         let id = SlotLogId::random(&mut cx.rng);
         let state = SlotState { owned, open, ..SlotState::new(id, group) };

@@ -42,7 +42,8 @@ pub(super) struct OpenTransfer {
 impl OpenTransfer {
     fn new(release: &Release, now: Millis, delay: Millis) -> OpenTransfer {
         let paused = release.target_log.map(|_| release.slots.clone());
-        let (is_committed, is_overdue) = (false, false);
+        let is_committed = false;
+        let is_overdue = false;
         OpenTransfer { since: now, asked_at: now, delay, is_committed, is_overdue, paused }
     }
 
@@ -60,15 +61,19 @@ impl ByLog {
     /// Releases the slots of an export whose target has all the data. The job fails if this node
     /// stops being a primary, so the target's copy has every write to the slots in this node's log.
     pub fn release_export(&mut self, cx: &mut Context, jobs: &mut Jobs, id: JobId) {
-        let (leading, epoch, now) = (self.leading(cx), cx.table.me().config_epoch, cx.now);
+        let leading = self.leading(cx);
+        let epoch = cx.table.me().config_epoch;
+        let now = cx.now;
         let Some(job) = jobs.get_mut(id) else { return };
         let Some((term, state)) = leading.filter(|it| job.slots.without(&it.1.owned).is_empty())
         else {
             return self.fail_job(cx, jobs, id, NOT_RELEASED);
         };
         let transfer = state.next_transfer(term);
-        (job.transfer, job.is_logged) = (Some(transfer), true);
-        (job.granted_in, job.last_received) = (epoch, now);
+        job.transfer = Some(transfer);
+        job.is_logged = true;
+        job.granted_in = epoch;
+        job.last_received = now;
         job.is_outside_guarantee = job.target_log.is_none();
         let Job { slots, target, target_log, .. } = job.clone();
         jobs.enter_stage(cx, id, Stage::Granted);
@@ -94,9 +99,11 @@ impl ByLog {
         let Some(release) = state.releases.get(&id).filter(|release| release.job == job) else {
             return; // the entry did not fit the log, or the transfer is closed already
         };
-        let (now, epoch) = (cx.now, release.epoch);
+        let now = cx.now;
+        let epoch = release.epoch;
         if let Some(open) = self.open.get_mut(&id) {
-            (open.is_committed, open.asked_at) = (true, now);
+            open.is_committed = true;
+            open.asked_at = now;
         }
         let Some(name) = job else {
             if let Some((slot, target)) = release.slots.iter().next().zip(release.target_log) {
@@ -156,13 +163,15 @@ impl ByLog {
     }
 
     pub(super) fn tick_releases(&mut self, cx: &mut Context, jobs: &mut Jobs, state: &SlotState) {
-        let (now, timeout) = (cx.now, cx.settings.grant_timeout());
+        let now = cx.now;
+        let timeout = cx.settings.grant_timeout();
         for (id, release) in state.releases.iter().filter(|(_, it)| it.target_log.is_some()) {
             let Some(open) = self.open.get_mut(id) else { continue };
-            let (is_due, is_committed) =
-                (now.since(open.asked_at) >= open.delay, open.is_committed);
+            let is_due = now.since(open.asked_at) >= open.delay;
+            let is_committed = open.is_committed;
             if !open.is_overdue && now.since(open.since) > timeout {
-                (open.is_overdue, open.paused) = (true, None);
+                open.is_overdue = true;
+                open.paused = None;
                 cx.refresh_view();
                 warn!(node = %release.target, slots = %ranges_for_log(&release.slots),
                     "slots are unavailable until the migration's target reports its decision; \
@@ -183,7 +192,8 @@ impl ByLog {
         let Some(state) = cx.slot_state() else { return };
         let target = state.releases.get(&id).and_then(|release| release.target_log);
         let Some((target, open)) = target.zip(self.open.get_mut(&id)) else { return };
-        (open.is_committed, open.asked_at) = (true, cx.now);
+        open.is_committed = true;
+        open.asked_at = cx.now;
         open.delay = if open.is_overdue { Millis::from_secs(1) } else { ASK_INTERVAL };
         let primaries = cx.table.iter().filter(|node| node.is_primary()).map(|node| node.id);
         let asked: Vec<_> =

@@ -84,7 +84,8 @@ impl ByLog {
         let Some(job) = jobs.get_mut(id).filter(|_| is_leading) else {
             return self.fail_job(cx, jobs, id, "The shard's log could not acquire the slots");
         };
-        (job.is_logged, job.is_outside_guarantee) = (true, job.transfer.is_none());
+        job.is_logged = true;
+        job.is_outside_guarantee = job.transfer.is_none();
         let Job { slots, source, transfer, granted_in, .. } = job.clone();
         // A Valkey source sends no epoch.
         let known = cx.table.get(source).map(|node| node.config_epoch);
@@ -149,7 +150,8 @@ impl ByLog {
         let Some(state) = cx.slot_state() else { return };
         let Some(decision) = state.decisions.get(&id) else { return };
         let is_acquired = matches!(decision, Decision::Acquired(_));
-        (self.pruned_at, self.decided_at) = (cx.now, cx.now);
+        self.pruned_at = cx.now;
+        self.decided_at = cx.now;
         self.askers.retain(|source, _| !cx.table.is_in_shard_of(*source, to));
         peers::send_message(cx, to, TransferMessage::Decided { id, target: state.id, is_acquired });
     }

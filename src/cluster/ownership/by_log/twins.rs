@@ -18,7 +18,8 @@ impl ByLog {
     /// Takes a new shard ID once another primary has shared this one for two node timeouts. It
     /// first commits a barrier entry, which proves that this node still leads.
     pub fn tick_twin(&mut self, cx: &mut Context) {
-        let (twin, now) = (live_twin(cx), cx.now);
+        let twin = live_twin(cx);
+        let now = cx.now;
         let known = self.twin.filter(|(id, _)| Some(*id) == twin);
         self.twin = known.or(twin.map(|id| (id, now)));
         if known.is_some_and(|(_, since)| now.since(since) > cx.settings.twice_timeout()) {

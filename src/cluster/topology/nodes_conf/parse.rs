@@ -233,7 +233,9 @@ impl Line {
         if !self.node.is_replica() {
             self.node.config_epoch = config_epoch;
         }
-        (self.slots, self.migrating, self.importing) = (vec![], vec![], vec![]);
+        self.slots = vec![];
+        self.migrating = vec![];
+        self.importing = vec![];
         for text in slots {
             parse_slots(self, text).ok_or(ConfProblem::Slot)?;
         }
@@ -255,12 +257,14 @@ fn parse_address(node: &mut Node, text: &str, tls_bus: bool) -> Result<(), ConfP
     }
     node.gossip.hostname = parts.next().unwrap_or_default().to_owned();
     // A key names the other port. Redis 7.0 writes none, and its port is TLS if the bus is.
-    let (mut other_port, mut is_tls_first) = (0, tls_bus);
+    let mut other_port = 0;
+    let mut is_tls_first = tls_bus;
     for pair in parts {
         let (key, value) = pair.split_once('=').ok_or(ConfProblem::Address)?;
         match key {
             "tls-port" | "tcp-port" => {
-                (other_port, is_tls_first) = (number(value)?, key == "tcp-port");
+                other_port = number(value)?;
+                is_tls_first = key == "tcp-port";
             }
             "nodename" => node.gossip.nodename = value.to_owned(),
             "shard-id" => node.shard = Some(value.parse::<ReplId>().map_err(|_| ConfProblem::Id)?),
@@ -282,7 +286,8 @@ fn parse_slots(line: &mut Line, text: &str) -> Option<()> {
         let open = open.strip_suffix(']')?;
         let (slot, arrow_and_id) = open.split_once('-')?;
         let (arrow, id) = arrow_and_id.split_once('-')?;
-        let (slot, id) = (parse_slot(slot).ok()?, id.parse().ok()?);
+        let slot = parse_slot(slot).ok()?;
+        let id = id.parse().ok()?;
         match arrow {
             ">" => line.migrating.push((slot, id)),
             "<" => line.importing.push((slot, id)),

@@ -72,7 +72,8 @@ fn members(rng: &mut Rng) -> NodeTable {
     let mut table = NodeTable::new(NodeId::random(rng), NOW);
     (0..2).for_each(|_| table.insert(Node::new(NodeId::random(rng), NodeFlags::PRIMARY, NOW)));
     for node in table.iter_mut() {
-        (node.gossip.hostname, node.gossip.nodename) = (name(rng), name(rng));
+        node.gossip.hostname = name(rng);
+        node.gossip.nodename = name(rng);
         node.gossip.address.ip =
             pick(rng, &["", "10.0.0.1", "fe80::1%eth0", "a_name.example"]).to_owned();
         node.gossip.address.port = pick(rng, &[0, 6379, u16::MAX]);
@@ -82,7 +83,8 @@ fn members(rng: &mut Rng) -> NodeTable {
 
 /// Gives the nodes new slots and epochs, and this node new open slots and hard state.
 fn state(rng: &mut Rng, mut table: NodeTable) -> Saved {
-    let (ids, me) = (table.ids(), table.my_id());
+    let ids = table.ids();
+    let me = table.my_id();
     for id in &ids {
         scattered(rng).iter().for_each(|slot| table.assign(slot, *id));
         table.get_mut(*id).expect("known").config_epoch = ConfigEpoch(counter(rng));
@@ -96,7 +98,8 @@ fn state(rng: &mut Rng, mut table: NodeTable) -> Saved {
     }
     table.open.arriving = moves(rng, other);
     let current_epoch = Epoch(table.max_epoch(Epoch(counter(rng))));
-    let (saved, grants) = (hard_state(rng, &ids), moves(rng, other));
+    let saved = hard_state(rng, &ids);
+    let grants = moves(rng, other);
     Saved {
         table,
         current_epoch,

@@ -184,7 +184,8 @@ fn a_corrupt_file_is_refused_with_the_line_and_the_reason() {
 
 #[test]
 fn mutated_files_never_panic_and_accepted_ones_keep_the_invariants() {
-    let (mut tried, mut accepted) = (0, 0);
+    let mut tried = 0;
+    let mut accepted = 0;
     for seed in seeds(3000) {
         tried += 1;
         let mut rng = Rng::from_seed(seed);

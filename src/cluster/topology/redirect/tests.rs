@@ -73,7 +73,8 @@ fn reply(
 
 #[test]
 fn keys_owners_and_slots() {
-    let (view, none) = (primary(), KeyPresence::default());
+    let view = primary();
+    let none = KeyPresence::default();
     assert_eq!(reply(&view, &[], WRITE, PLAIN, none), "serve");
     assert_eq!(reply(&down(view.clone()), &[], WRITE, PLAIN, none), "serve");
     assert_eq!(reply(&view, &[200], READ, PLAIN, none), "CLUSTERDOWN Hash slot not served");
@@ -87,7 +88,8 @@ fn keys_owners_and_slots() {
 #[test]
 fn a_cluster_that_is_down() {
     let none = KeyPresence::default();
-    let (mut strict, mut lenient) = (down(primary()), down(primary()));
+    let mut strict = down(primary());
+    let mut lenient = down(primary());
     strict.allow_pubsubshard_when_down = false;
     lenient.allow_reads_when_down = true;
     let is_down = "CLUSTERDOWN The cluster is down";

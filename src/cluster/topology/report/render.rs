@@ -137,7 +137,8 @@ impl Report {
 
     /// A node's entry in CLUSTER SLOTS: endpoint, port, ID, and a map of its other addresses.
     fn slots_node(&self, node: &NodeReport, audience: Audience) -> Value {
-        let (preferred, address) = (self.endpoint_type, node.address_in(audience.network));
+        let preferred = self.endpoint_type;
+        let address = node.address_in(audience.network);
         let mut rest = Vec::new();
         if preferred != EndpointType::Ip {
             rest.push((key("ip"), bulk(address.ip.clone())));

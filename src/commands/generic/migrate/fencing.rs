@@ -33,7 +33,8 @@ impl FencingStep {
         if cx.view.is_none_or(|view| view.importing_from(key.slot).is_none()) {
             return Err(CmdError::text(NOT_IMPORTING));
         }
-        let (transfers, connection) = (&cx.server.key_transfers, cx.client.shared.id);
+        let transfers = &cx.server.key_transfers;
+        let connection = cx.client.shared.id;
         if self == FencingStep::Fence {
             transfers.lock().fence(key.slot, connection);
             return Ok(Some(Reply::Ok));

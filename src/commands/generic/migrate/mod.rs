@@ -161,7 +161,9 @@ impl<'a> Options<'a> {
 fn migrate(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let (host, port) = (args.bytes()?, args.bytes()?);
     let mut only = *args;
-    let (name, db, timeout) = (args.bytes()?, args.bytes()?, args.bytes()?);
+    let name = args.bytes()?;
+    let db = args.bytes()?;
+    let timeout = args.bytes()?;
     let options = Options::read(args, !name.is_empty())?;
     let timeout = parse_i64(timeout).ok_or(CmdError::NotInteger)?;
     let db = parse_i64(db).ok_or(CmdError::NotInteger)?;
@@ -193,7 +195,8 @@ fn migrate(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     if keys.is_empty() {
         return Ok(Reply::Simple("NOKEY"));
     }
-    let (is_tls, timeout) = (cx.settings.tls_cluster, timeout.unwrap_or(TIMEOUT));
+    let is_tls = cx.settings.tls_cluster;
+    let timeout = timeout.unwrap_or(TIMEOUT);
     let to = MigrateTarget { host, port, is_tls, db, auth: options.auth, timeout };
     let outcome = deliver(cx, to, requests, is_fenced.then(|| keys[0].bytes.to_vec()));
     if is_fenced {
@@ -231,7 +234,10 @@ fn deliver(
     requests: Vec<Vec<u8>>,
     fenced_key: Option<Vec<u8>>,
 ) -> MigrateOutcome {
-    let (host, port, db, timeout) = (to.host.to_vec(), to.port.to_vec(), to.db, to.timeout);
+    let host = to.host.to_vec();
+    let port = to.port.to_vec();
+    let db = to.db;
+    let timeout = to.timeout;
     let is_tls = to.is_tls;
     let auth = to.auth.map(|(user, password)| (user.map(<[u8]>::to_vec), password.to_vec()));
     let outcome = cx.run_blocking(move |server| {
@@ -251,14 +257,16 @@ fn deliver(
 fn pack<'a>(cx: &mut Ctx<'_>, keys: Vec<Key<'a>>, replace: bool) -> (Vec<Key<'a>>, Vec<Vec<u8>>) {
     // An importing node redirects a plain RESTORE until it owns the slot.
     let command: &[u8] = if cx.view.is_some() { b"RESTORE-ASKING" } else { b"RESTORE" };
-    let (mut present, mut requests) =
-        (Vec::with_capacity(keys.len()), Vec::with_capacity(keys.len()));
+    let mut present = Vec::with_capacity(keys.len());
+    let mut requests = Vec::with_capacity(keys.len());
     for key in keys {
-        let (now, compress) = (cx.now, cx.settings.rdbcompression);
+        let now = cx.now;
+        let compress = cx.settings.rdbcompression;
         let Some(entry) = cx.db.read(&key) else { continue };
         let ttl = entry.expiry().map_or(0, |at| at.since(now).0.max(1));
         let object = Object::of(entry);
-        let (mut digits, payload) = (itoa::Buffer::new(), dump::write(object, compress));
+        let mut digits = itoa::Buffer::new();
+        let payload = dump::write(object, compress);
         let args = [command, key.bytes, digits.format(ttl).as_bytes(), &payload, b"REPLACE"];
         requests.push(encode_command(&args[..if replace { 5 } else { 4 }]));
         present.push(key);

@@ -40,7 +40,8 @@ impl MigrateClient for Arc<MockClient> {
 }
 
 fn with(mock: MockClient) -> (Local, Arc<MockClient>) {
-    let (mut local, mock) = (Local::default(), Arc::new(mock));
+    let mut local = Local::default();
+    let mock = Arc::new(mock);
     local.server.migrate_client.set(Box::new(Arc::clone(&mock))).expect("none yet");
     assert_eq!(local.run(&["MSET", "a", "1", "b", "2"]), Value::ok());
     (local, mock)

@@ -26,7 +26,8 @@ pub const FUNCTION_LIST: Command = Command::new(
 );
 
 fn list(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    let (mut pattern, mut with_code) = (None, false);
+    let mut pattern = None;
+    let mut with_code = false;
     while args.left() > 0 {
         let option = args.bytes()?;
         if !with_code && option.eq_ignore_ascii_case(b"withcode") {

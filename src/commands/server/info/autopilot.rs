@@ -37,7 +37,8 @@ pub(super) const FIELDS: &[Field] = &[
         "shared_user_overrides",
         "This node's own users that shared ones change or delete.",
         |it| {
-            let (overlay, acl) = (it.server.autopilot.overlay.load(), &it.server.acl);
+            let overlay = it.server.autopilot.overlay.load();
+            let acl = &it.server.acl;
             names(overlay.user_overrides(&acl.users(), acl.catalog).iter())
         },
     ),
@@ -45,7 +46,8 @@ pub(super) const FIELDS: &[Field] = &[
         "shared_local_changes",
         "The shared settings and users that a command on this node's own port has changed.",
         |it| {
-            let (overlay, acl) = (it.server.autopilot.overlay.load(), &it.server.acl);
+            let overlay = it.server.autopilot.overlay.load();
+            let acl = &it.server.acl;
             let users = overlay.local_users(&acl.users(), acl.catalog);
             names(overlay.local_settings(it.settings).chain(&users))
         },

@@ -69,8 +69,10 @@ pub(super) fn command_totals(reading: &Reading<'_>) -> Vec<CommandTotals> {
         let sum = |counter: fn(&CommandStats) -> &Counter| {
             workers.iter().map(|it| counter(&it.by_command[command.index]).get()).sum::<u64>()
         };
-        let (calls, nanos) = (sum(|stats| &stats.calls), sum(|stats| &stats.nanos));
-        let (rejected, failed) = (sum(|stats| &stats.rejected), sum(|stats| &stats.failed));
+        let calls = sum(|stats| &stats.calls);
+        let nanos = sum(|stats| &stats.nanos);
+        let rejected = sum(|stats| &stats.rejected);
+        let failed = sum(|stats| &stats.failed);
         CommandTotals { command, calls, nanos, rejected, failed }
     });
     totals.filter(|it| it.calls + it.rejected + it.failed > 0).collect()

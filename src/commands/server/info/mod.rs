@@ -124,7 +124,8 @@ fn render<'a>(
             choose(&mut wanted, b"gateway");
         }
     }
-    let (mut lines, reading) = (Lines::new(), Reading::new(cx));
+    let mut lines = Lines::new();
+    let reading = Reading::new(cx);
     for (section, wanted) in SECTIONS.iter().zip(wanted) {
         if wanted && is_offered(section.title) {
             lines.head(section.title);

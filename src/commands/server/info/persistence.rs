@@ -159,7 +159,8 @@ pub(super) struct Saving {
 impl Saving {
     pub(super) fn read(reading: &Reading<'_>) -> Saving {
         let server = reading.server;
-        let (saves, progress) = (*server.persistence.saves.lock(), &server.persistence.progress);
+        let saves = *server.persistence.saves.lock();
+        let progress = &server.persistence.progress;
         let of_this = |counter| if saves.began.is_some() { load(counter) } else { 0 };
         Saving {
             saves,

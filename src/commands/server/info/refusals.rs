@@ -47,7 +47,8 @@ pub(super) fn current(reading: &Reading<'_>) -> Vec<Obstacle> {
 
 /// Whether the next write would find `maxmemory` exceeded, and no key to evict.
 fn is_out_of_memory(reading: &Reading<'_>, conditions: Condition) -> bool {
-    let (settings, keyspace) = (reading.settings, &reading.server.keyspace);
+    let settings = reading.settings;
+    let keyspace = &reading.server.keyspace;
     let is_exempt = conditions.intersects(Condition::READ_ONLY.union(Condition::LOADING))
         || (conditions.contains(Condition::REPLICA) && settings.replica_ignore_maxmemory);
     if is_exempt || settings.maxmemory == 0 || keyspace.accounting().used() <= settings.maxmemory {

@@ -251,7 +251,8 @@ fn lags(lines: &mut Lines, reading: &Reading<'_>) {
 
 fn promotions(lines: &mut Lines, reading: &Reading<'_>) {
     for (index, promotion) in reading.server.replication.promotions.latest().iter().enumerate() {
-        let (time, (host, port)) = (promotion.at.0, &promotion.from);
+        let time = promotion.at.0;
+        let (host, port) = &promotion.from;
         lines.put(
             &format!("promotion{index}"),
             format_args!("time_ms={time},from_host={},from_port={port}", host.escape_default()),
@@ -306,7 +307,8 @@ struct SyncProgress {
 
 impl ReplicationStatus {
     pub(super) fn read(reading: &Reading<'_>) -> ReplicationStatus {
-        let (server, now) = (reading.server, reading.now);
+        let server = reading.server;
+        let now = reading.now;
         let shard = server.member().and_then(|member| member.report());
         let role = server.replication.lock();
         let end = server.log.end();

@@ -82,7 +82,8 @@ pub const XACKDEL: Command = Command::new(
 );
 
 fn xackdel(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    let (key, name) = (args.key()?, args.bytes()?);
+    let key = args.key()?;
+    let name = args.bytes()?;
     let exists = cx.db.get::<Stream>(&key)?.is_some_and(|stream| stream.group(name).is_some());
     let (references, ids) = read_wanted(args, exists)?;
     let mut losses = Removals::default();
@@ -112,7 +113,8 @@ fn read_wanted(
     args: &mut Args<'_>,
     exists: bool,
 ) -> CmdResult<(References, SmallVec<[StreamId; 8]>)> {
-    let (mut references, mut ids) = (None, SmallVec::<[&[u8]; 8]>::new());
+    let mut references = None;
+    let mut ids = SmallVec::<[&[u8]; 8]>::new();
     while let Some(token) = args.token() {
         match token.upper() {
             b"IDS" if ids.is_empty() => {

@@ -88,7 +88,8 @@ impl Reader<'_> {
     /// Propagates the delivery of an entry to the consumer. `last` is the group's last delivered
     /// ID.
     pub fn was_given(self, cx: &mut Ctx<'_>, id: StreamId, delivery: Delivery, last: StreamId) {
-        let (id, last) = (id.text(), last.text());
+        let id = id.text();
+        let last = last.text();
         let mut digits = (itoa::Buffer::new(), itoa::Buffer::new());
         let at = digits.0.format(delivery.at.0).as_bytes();
         let count = digits.1.format(delivery.count as i64).as_bytes();

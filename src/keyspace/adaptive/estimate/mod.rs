@@ -130,7 +130,8 @@ impl Estimator {
     }
 
     pub(super) fn configure(&mut self, limit: u64, volatile_only: bool) {
-        (self.limit, self.volatile_only) = (limit, volatile_only);
+        self.limit = limit;
+        self.volatile_only = volatile_only;
         let size = self.positions_max();
         if self.records.positions().len() > size {
             while self.records.len() > size * 3 / 4 && self.dropped < RANKS_MAX {
@@ -162,7 +163,8 @@ impl Estimator {
         // because the additional sampled keys have no history.
         let expected = (keys as f64 * self.rate()) as usize;
         if self.dropped > 0 && self.records.len().max(expected) < self.positions_max() / 16 {
-            (self.dropped, self.records) = (0, Records::default());
+            self.dropped = 0;
+            self.records = Records::default();
             self.reset(totals);
         }
         // Restart the counts when the cache first becomes full: the misses until then say nothing
@@ -198,7 +200,8 @@ impl Estimator {
         if rank(key) >= self.ranks() {
             return 0;
         }
-        let (tag, tick) = ((key.id() >> 32) as u32 & !0xff | u32::from(rank(key)), ranking.tick());
+        let tag = (key.id() >> 32) as u32 & !0xff | u32::from(rank(key));
+        let tick = ranking.tick();
         let is_hit = matches!(event, Event::Hit(_));
         let old = self.records.get(tag).filter(|it| is_hit || !is_expired(*it, now));
         let held = std::array::from_fn(|cache| old.is_some_and(|it| it.is_in(cache)));
@@ -252,7 +255,8 @@ impl Estimator {
     }
 
     fn victim(&mut self, cache: usize, ranking: &Ranking, now: Millis) -> Option<Record> {
-        let (records, cursor) = (&self.records, &mut self.cursors[cache]);
+        let records = &self.records;
+        let cursor = &mut self.cursors[cache];
         let next = std::iter::from_fn(|| {
             *cursor = records.after(*cursor);
             records.positions().get(*cursor).copied()

@@ -148,7 +148,8 @@ mod tests {
 
     #[test]
     fn table_equals_a_map_of_bounded_size() {
-        let (mut rng, mut records) = (Rng::from_seed(1), Records::default());
+        let mut rng = Rng::from_seed(1);
+        let mut records = Records::default();
         let tags: Vec<u32> = (0..30).map(|_| rng.next_u64() as u32).collect();
         let mut model = BTreeMap::new();
         records.rebuild(20, |_| true);

@@ -59,7 +59,8 @@ impl Window {
         {
             self.before = [0, 1].map(|kind| self.before[kind] + counts[kind] / 2);
             self.misses = self.misses.map(|misses| misses / 2.0);
-            (self.samples, self.unseen) = (self.samples / 2, self.unseen / 2.0);
+            self.samples = self.samples / 2;
+            self.unseen = self.unseen / 2.0;
         }
     }
 
@@ -67,7 +68,8 @@ impl Window {
     /// others, so most of the sampling error cancels out.
     pub(super) fn hit_ratios(&self, totals: [u64; 2]) -> HitRatios {
         let [hits, misses] = self.counts(totals).map(|count| count as f64);
-        let (reads, simulated) = (hits + misses, self.misses[ACTUAL]);
+        let reads = hits + misses;
+        let simulated = self.misses[ACTUAL];
         if reads == 0.0 {
             return HitRatios::default();
         }

@@ -22,7 +22,8 @@ impl Written {
     fn after(before: &[u8], room: usize) -> Written {
         let mut bytes = before.to_vec();
         Seal::BEGIN.write(0, &mut bytes);
-        let (end, until) = (bytes.len() as u64, (bytes.len() + room) as u64);
+        let end = bytes.len() as u64;
+        let until = (bytes.len() + room) as u64;
         bytes.extend(space(end, until.next_multiple_of(LINE_BYTES)));
         Written { bytes, end: end as usize }
     }

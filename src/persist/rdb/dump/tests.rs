@@ -119,7 +119,8 @@ fn hashes_are_read_and_written_as_redis_does() {
     let pairs = read_hash(&spread, &limits(512)).expect("good");
     assert_eq!(pairs, [(b"f1".to_vec(), b"v1".to_vec())]);
 
-    let (small, none) = (limits(512), limits(0));
+    let small = limits(512);
+    let none = limits(0);
     let mut hash = Hash::default();
     hash.insert(b"f1", b"v1", &small);
     hash.insert(b"n", b"123456", &small);

@@ -189,7 +189,8 @@ struct FileReader<'a, R> {
 impl<R: Read> FileReader<'_, R> {
     /// Reads to the end of the records.
     fn records(&mut self) -> Result<(), RdbError> {
-        let (mut expiry, mut usage) = (None, None);
+        let mut expiry = None;
+        let mut usage = None;
         loop {
             let reader = &mut self.reader;
             match reader.byte()? {
@@ -215,7 +216,8 @@ impl<R: Read> FileReader<'_, R> {
 
     fn slot_import(&mut self) -> Result<(), RdbError> {
         let reader = &mut self.reader;
-        let (job, mut slots) = (reader.string()?, SlotSet::empty());
+        let job = reader.string()?;
+        let mut slots = SlotSet::empty();
         let mut listed = 0;
         for _ in 0..reader.length()? {
             let (first, last) = (reader.length()?, reader.length()?);
@@ -246,7 +248,8 @@ impl<R: Read> FileReader<'_, R> {
                 self.sink.database(self.db);
             }
             opcode::RESIZE => {
-                let (keys, expires) = (reader.length()?, reader.length()?);
+                let keys = reader.length()?;
+                let expires = reader.length()?;
                 self.sink.counts(self.db, keys, expires);
             }
             opcode::AUX => {

@@ -65,7 +65,8 @@ impl<R: Read> Summed<R> {
                 result => break result?,
             }
         };
-        (self.at, self.summed) = (0, 0);
+        self.at = 0;
+        self.summed = 0;
         Ok(())
     }
 }

@@ -234,7 +234,8 @@ impl<'a> Parser<'a> {
 
     fn object(&mut self, frame: &mut Builder<'_, '_>) -> Pushed {
         self.descend(frame)?;
-        let (table, mut is_first) = (frame.top(), true);
+        let table = frame.top();
+        let mut is_first = true;
         while let Some(token) = self.next_field(frame, std::mem::take(&mut is_first))? {
             self.value(frame, token).and_then(|()| frame.set(table))?;
         }
@@ -266,7 +267,8 @@ impl<'a> Parser<'a> {
 
     fn array(&mut self, frame: &mut Builder<'_, '_>) -> Pushed {
         self.descend(frame)?;
-        let (table, mut len) = (frame.top(), 0);
+        let table = frame.top();
+        let mut len = 0;
         if self.settings[setting::MARK_ARRAYS] != 0 {
             frame.mark(table, ARRAY_MARK)?;
         }

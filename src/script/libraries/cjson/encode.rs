@@ -109,7 +109,8 @@ impl Writer<'_> {
         if frame.is_marked(table, ARRAY_MARK)? {
             return Ok(Some(frame.table_len(table) as i64));
         }
-        let (mut count, mut largest) = (0_i64, 0_i64);
+        let mut count = 0_i64;
+        let mut largest = 0_i64;
         frame.push_nil()?;
         while frame.next(table)? {
             let key = table + 1;

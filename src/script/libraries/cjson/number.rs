@@ -13,7 +13,8 @@ pub(super) fn write(out: &mut Vec<u8>, value: f64, precision: usize) {
     // A fast path for amounts and times, which have up to three decimals. Division rounds
     // correctly, so the comparison shows that `value` is the double nearest to that decimal number.
     let thousandths = (value.abs() * 1000.0 + 0.5) as u64;
-    let (whole, part) = (thousandths / 1000, thousandths % 1000);
+    let whole = thousandths / 1000;
+    let part = thousandths % 1000;
     let is_short = thousandths < 10_u64.pow(precision as u32);
     if part == 0 || !is_short || thousandths as f64 / 1000.0 != value.abs() {
         return out.extend_from_slice(&format_significant(value, precision));
@@ -129,7 +130,8 @@ mod tests {
             assert_eq!(read(text.as_bytes()), read_any(text.as_bytes()));
             for divisor in [1.0, -10.0, 1000.0, -1000.0, 10_000.0] {
                 for precision in [1, 3, 13, 14] {
-                    let (mut out, value) = (Vec::new(), number as f64 / divisor);
+                    let mut out = Vec::new();
+                    let value = number as f64 / divisor;
                     write(&mut out, value, precision);
                     assert_eq!(out, &format_significant(value, precision)[..], "{value}");
                 }

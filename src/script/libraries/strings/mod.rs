@@ -35,7 +35,8 @@ fn search(frame: &mut Frame<'_>, finds: bool) -> Outcome {
     check_strings(frame)?;
     let first = frame.integer_or(3, 1)?;
     let is_plain = finds && frame.truth(4);
-    let (text, pattern) = (frame.text(1), frame.text(2));
+    let text = frame.text(1);
+    let pattern = frame.text(2);
     let first = if first < 0 { first + text.len() as i64 + 1 } else { first };
     let first = (first.max(1) as usize - 1).min(text.len());
     let letters = up_to_zero(pattern);
@@ -165,7 +166,9 @@ fn substitute(frame: &mut Frame<'_>) -> Outcome {
     let most = frame.integer_or(4, len as i64 + 1)?;
     let is_anchored = frame.text(2).starts_with(b"^");
     let letters = usize::from(is_anchored)..up_to_zero(frame.text(2)).len();
-    let (mut out, mut at, mut count) = (frame.buffer(), 0, 0);
+    let mut out = frame.buffer();
+    let mut at = 0;
+    let mut count = 0;
     while count < most {
         let found = {
             let pattern = &frame.text(2)[letters.clone()];
@@ -232,7 +235,8 @@ fn replace(frame: &mut Frame<'_>, out: &mut Buffer<'_>, found: &Found) -> Result
 
 /// Writes the replacement, with `%0` to `%9` for what was matched.
 fn write_template(frame: &Frame<'_>, out: &mut Buffer<'_>, found: &Found) -> Result<(), Raise> {
-    let (text, mut template) = (frame.text(1), frame.text(3).iter());
+    let text = frame.text(1);
+    let mut template = frame.text(3).iter();
     frame.spend(template.len())?;
     let whole = Capture::Text { start: found.start, end: found.end };
     while let Some(&byte) = template.next() {

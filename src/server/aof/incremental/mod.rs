@@ -106,7 +106,8 @@ impl Incremental {
 
     /// Makes the next write start with a checkpoint. `db` is the log's selected database.
     pub(super) fn queue_checkpoint(&mut self, stored: &StoredLog, db: Option<u8>) {
-        (self.pending, self.stamp) = (position::checkpoint(stored, db), Some(stored.stamp));
+        self.pending = position::checkpoint(stored, db);
+        self.stamp = Some(stored.stamp);
     }
 
     /// Adds the fingerprint of a new base that this file continues. If the file has a stamp, the
@@ -182,7 +183,8 @@ impl Incremental {
             || (options.is_final && self.stamp != Some(stamp));
         if is_due {
             position::annotate(stamp, self.stamp, &mut self.pending);
-            (self.stamp, self.has_unstamped) = (Some(stamp), false);
+            self.stamp = Some(stamp);
+            self.has_unstamped = false;
         }
     }
 

@@ -35,7 +35,8 @@ fn content(file: &File) -> Vec<(u8, String)> {
     file.read_exact_at(&mut bytes, 0).expect("it can be read");
     let text = String::from_utf8(bytes).expect("text");
     let mut args = text.lines().filter(|line| !line.starts_with(['*', '$']));
-    let (mut db, mut found) = (0, Vec::new());
+    let mut db = 0;
+    let mut found = Vec::new();
     while let Some(arg) = args.next() {
         match arg {
             "SELECT" => db = args.next().and_then(|db| db.parse().ok()).expect("a number"),
@@ -104,7 +105,8 @@ proptest! {
         let follow = |log: &Log| Incremental::new(file(), log, LogPoint::end_of(log));
         let mut primary = Primary { log: &log, db: None };
         let mut open = follow(&log).expect("it is there");
-        let (mut expected, mut found) = (Vec::new(), Vec::new());
+        let mut expected = Vec::new();
+        let mut found = Vec::new();
         for (index, step) in steps.into_iter().enumerate() {
             let names = ["a", "b"].map(|which| format!("{which}{index}"));
             let [one, other] = &names;

@@ -180,7 +180,8 @@ impl<M: Medium> Output<M> {
     pub(super) fn trim(&mut self) -> io::Result<()> {
         if self.size > self.end {
             self.file.set_len(self.end)?;
-            (self.space_end, self.size) = (self.end, self.end);
+            self.space_end = self.end;
+            self.size = self.end;
         }
         if self.is_sealed {
             self.mark(Seal::END)?;
@@ -191,7 +192,8 @@ impl<M: Medium> Output<M> {
 
     /// Forgets the preallocated space, because the loader may have truncated the file.
     pub(super) fn forget_space(&mut self) {
-        (self.space_end, self.size) = (self.end, u64::MAX);
+        self.space_end = self.end;
+        self.size = u64::MAX;
     }
 
     /// Releases the unused preallocated space and fsyncs the file.
@@ -225,12 +227,14 @@ impl<M: Medium> Output<M> {
             self.mark(Seal::BEGIN)?;
             self.is_sealed = true;
         }
-        let (from, until) = (self.space_end, self.end + room + ahead);
+        let from = self.space_end;
+        let until = self.end + room + ahead;
         let until = until.next_multiple_of(LINE_BYTES);
         self.size = self.size.max(until);
         if self.file.write_all_at(&seal::space(from, until), from).is_err() {
             self.file.set_len(from)?;
-            (self.size, self.skip) = (from, SKIP_WITHOUT_ROOM);
+            self.size = from;
+            self.skip = SKIP_WITHOUT_ROOM;
             return Ok(false);
         }
         // A torn write into the space is detectable only if the space itself is on disk.

@@ -186,7 +186,8 @@ impl Medium for Disk {
     fn sync_data(&self) -> io::Result<()> {
         self.change(|image| {
             image.durable.clone_from(&image.bytes);
-            (image.sizes, image.is_space) = (Vec::new(), true);
+            image.sizes = Vec::new();
+            image.is_space = true;
         })
     }
 }

@@ -42,7 +42,8 @@ pub(super) struct Sharer {
 impl Sharer {
     pub async fn serve(self: Rc<Self>) {
         loop {
-            let ((request, waiting), this) = (self.store.requests.next().await, Rc::clone(&self));
+            let (request, waiting) = self.store.requests.next().await;
+            let this = Rc::clone(&self);
             spawn_local(async move {
                 let reply = match request {
                     SharedRequest::Edit(edit) => this.change(&edit, &waiting).await,
@@ -72,11 +73,14 @@ impl Sharer {
 
     /// Attempts a change until `gateway-timeout`, by which time a dead node is marked FAIL.
     async fn change(self: &Rc<Self>, edit: &Edit, waiting: &ReplyHandle) -> Result<Value, String> {
-        let (server, began) = (&self.peers.server, Instant::now());
+        let server = &self.peers.server;
+        let began = Instant::now();
         let _turn = self.turn.lock().await;
-        let (mut proposal, mut first_reply, mut failure) =
-            (Proposal::default(), None, RoundError::Conflict);
-        let (mut rng, mut pause_max) = (Rng::from_entropy(), 10);
+        let mut proposal = Proposal::default();
+        let mut first_reply = None;
+        let mut failure = RoundError::Conflict;
+        let mut rng = Rng::from_entropy();
+        let mut pause_max = 10;
         while began.elapsed() < server.settings().gateway_timeout.to_duration().max(ATTEMPTS_MIN)
             && !waiting.client.is_killed()
         {
@@ -108,9 +112,11 @@ impl Sharer {
     }
 
     async fn ask_all(self: &Rc<Self>, view: &ClusterView, message: Message) -> Vec<Voter> {
-        let (me, is_tls) = (view.my_id(), self.peers.server.settings().dials_peers_with_tls());
+        let me = view.my_id();
+        let is_tls = self.peers.server.settings().dials_peers_with_tls();
         let tasks = view.nodes.iter().cloned().map(|node| {
-            let (this, message) = (Rc::clone(self), message.clone());
+            let this = Rc::clone(self);
+            let message = message.clone();
             spawn_local(async move {
                 if node.id == me {
                     return this.store.update(|record| record.answer(message)).await;
@@ -137,7 +143,8 @@ impl Sharer {
         message: &Message,
         limit: Duration,
     ) -> io::Result<Answer> {
-        let (at, message) = (at.ok_or(io::ErrorKind::NotFound)?, serde_json::to_vec(message)?);
+        let at = at.ok_or(io::ErrorKind::NotFound)?;
+        let message = serde_json::to_vec(message)?;
         let request = encode_command(&[b"PEER", &b"SHARED"[..], &node.to_text(), &message]);
         let reply = self.peers.call(*at, &request, limit).await?;
         Ok(serde_json::from_slice(reply.text().unwrap_or_default())?)

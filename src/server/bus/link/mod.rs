@@ -134,7 +134,8 @@ struct Reader {
 
 impl Reader {
     async fn run(mut self) {
-        let (link, events) = (self.link, self.opener.events.clone());
+        let link = self.link;
+        let events = self.opener.events.clone();
         loop {
             match next_frame(&mut self.socket, &mut self.buffer, self.message_len_max).await {
                 Ok(Some(frame)) => {

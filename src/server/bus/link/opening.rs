@@ -149,7 +149,8 @@ impl Opener {
             self.auth_failed(&oldest, &AuthError::TooMany);
         }
         let limit = self.node_timeout().clamp(PROOF_TIMEOUT_MIN, PROOF_TIMEOUT_MAX);
-        let (opener, address) = (Rc::clone(self), peer.clone());
+        let opener = Rc::clone(self);
+        let address = peer.clone();
         let task = tokio::task::spawn_local(async move {
             match timeout(limit, opener.admit(stream)).await.unwrap_or(Err(AuthError::Timeout)) {
                 Ok(Some(connection)) => opener.report(Event::Accepted { connection, peer }).await,

@@ -57,7 +57,8 @@ impl SendQueue {
     pub(super) fn new() -> (SendQueue, Sending) {
         let (sender, frames) = unbounded_channel();
         let moved = Cell::new(Instant::now());
-        let (awaited, predecessor) = (Cell::new(None), RefCell::new(None));
+        let awaited = Cell::new(None);
+        let predecessor = RefCell::new(None);
         let flow = Rc::new(Flow { bytes: Cell::new(0), moved, awaited, predecessor });
         (SendQueue { frames: sender, flow: Rc::clone(&flow) }, Sending { frames, flow })
     }

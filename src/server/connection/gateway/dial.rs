@@ -158,7 +158,8 @@ pub(in crate::server::connection) async fn connect(
     node: &ViewNode,
     purpose: Purpose,
 ) -> io::Result<Dialled> {
-    let (descriptor, settings) = (Descriptor::take(server, purpose)?, server.settings());
+    let descriptor = Descriptor::take(server, purpose)?;
+    let settings = server.settings();
     let is_tls = settings.tls_cluster || node.port == 0;
     let dialer = Dialer::new(Source::new(&settings, Vec::new()));
     let port = node.client_port(is_tls);

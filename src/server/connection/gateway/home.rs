@@ -14,11 +14,13 @@ const PORTION: usize = 128 * 1024;
 impl Gateway {
     /// Passes the router's requests to the home session. Returns whether there were any.
     pub(super) fn write_home(&mut self) -> bool {
-        let (requests, home) = (&mut self.router.links[HOME].out, &mut self.home);
+        let requests = &mut self.router.links[HOME].out;
+        let home = &mut self.home;
         if requests.is_empty() {
             return false;
         }
-        let (parser, buffers) = (home.session.parser(), &mut home.context.buffers.borrow_mut());
+        let parser = home.session.parser();
+        let buffers = &mut home.context.buffers.borrow_mut();
         parser.borrow(buffers);
         requests.drain(|bytes| parser.feed(bytes));
         requests.give_back(buffers);
@@ -66,7 +68,8 @@ impl Gateway {
         if !has_output && self.home_output.is_none() {
             return true;
         }
-        let (now, mut is_readable) = (self.now(), true);
+        let now = self.now();
+        let mut is_readable = true;
         let Gateway { home, router, home_output, turn, .. } = self;
         if has_output {
             let out = home.session.out();

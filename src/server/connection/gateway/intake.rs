@@ -57,7 +57,8 @@ impl Gateway {
     fn admit(&mut self, cx: &mut Context<'_>) -> bool {
         let mut worker = self.home.context.worker.borrow_mut();
         let (server, settings, _) = worker.parts();
-        let (has_room, wait_max) = (server.memory.admits_request(), settings.gateway_timeout);
+        let has_room = server.memory.admits_request();
+        let wait_max = settings.gateway_timeout;
         drop(worker);
         // Some clients send a whole pipeline before they read.
         let has_backpressure = self.home.has_backpressure();

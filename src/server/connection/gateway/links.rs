@@ -188,8 +188,8 @@ impl Gateway {
     fn each_link(&mut self, mut visit: impl FnMut(&mut Gateway, usize) -> Result<(), LinkFailure>) {
         for at in (HOME + 1..self.router.links.len()).rev() {
             if let Err(failure) = visit(self, at) {
-                let (client, node) =
-                    (self.home.session.client.shared.id, self.router.links[at].node);
+                let client = self.home.session.client.shared.id;
+                let node = self.router.links[at].node;
                 tracing::debug!(client, %node, ?failure, "gateway link failed");
                 self.router.fail(at, &failure, self.now());
                 self.turn.must_repeat = true;

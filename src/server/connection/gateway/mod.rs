@@ -160,7 +160,8 @@ impl Gateway {
                 self.turn.has_skipped_input = true;
                 return Some(());
             }
-            let (home, parser) = (&mut self.home, &mut self.router.parser);
+            let home = &mut self.home;
+            let parser = &mut self.router.parser;
             let Poll::Ready(read) = home.endpoint.poll_read(cx, parser) else { return Some(()) };
             // After an error too, the requests that have arrived still run.
             let read = read.unwrap_or(0);
@@ -199,9 +200,12 @@ impl Gateway {
     }
 
     fn advance(&mut self) -> bool {
-        let (context, client) = (&self.home.context, &mut self.home.session.client);
-        let (mut worker, mut buffers) = (context.worker.borrow_mut(), context.buffers.borrow_mut());
-        let (table, now) = (worker.table, worker.clock.time().0);
+        let context = &self.home.context;
+        let client = &mut self.home.session.client;
+        let mut worker = context.worker.borrow_mut();
+        let mut buffers = context.buffers.borrow_mut();
+        let table = worker.table;
+        let now = worker.clock.time().0;
         if self.turn.is_active {
             client.shared.last_active.store(now.0, Ordering::Relaxed);
         } else if !self.router.is_busy() && clients_cron::is_idle(&client.shared, now) {
@@ -228,16 +232,19 @@ impl Gateway {
         let may_have_unread = self.turn.has_skipped_input || self.home.backlog.is_some();
         let unread = if may_have_unread { self.unread_bytes() } else { 0 };
         let untaken = unread + self.home_output.as_ref().map_or(0, |it| it.retained());
-        let (home, router) = (&mut self.home, &mut self.router);
+        let home = &mut self.home;
+        let router = &mut self.router;
         let mut nothing = crate::resp::Encoder::default();
         home.flush(cx, Some(if is_held { &mut nothing } else { &mut router.out })).ok()?;
         let mut buffers = home.context.buffers.borrow_mut();
         router.out.give_back(&mut buffers);
         router.parser.give_back(&mut buffers);
         drop(buffers);
-        let (output, input_capacity) = (router.held_bytes() + untaken, router.input_bytes());
+        let output = router.held_bytes() + untaken;
+        let input_capacity = router.input_bytes();
         self.count_admitted(input_capacity);
-        let (home, router) = (&mut self.home, &self.router);
+        let home = &mut self.home;
+        let router = &self.router;
         home.relayed = Relayed {
             input: router.parser.buffered(),
             input_capacity,
@@ -274,7 +281,8 @@ impl Gateway {
     #[cold]
     fn has_too_much_output(&mut self) -> bool {
         let mut worker = self.home.context.worker.borrow_mut();
-        let (client, (server, settings, _)) = (&self.home.session.client, worker.parts());
+        let client = &self.home.session.client;
+        let (server, settings, _) = worker.parts();
         let is_over = match client.is_authorized() {
             true => {
                 self.home.relayed.output > reply_limit::bytes_max(server, settings, client.flags)

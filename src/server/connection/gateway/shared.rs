@@ -42,7 +42,8 @@ impl Gateways {
     /// The layout of the latest view. `None` outside a cluster.
     #[inline]
     pub(super) fn layout(&self, worker: &mut Worker) -> Option<Rc<Layout>> {
-        let (view, mut layout) = (worker.view()?, self.layout.borrow_mut());
+        let view = worker.view()?;
+        let mut layout = self.layout.borrow_mut();
         if !layout.as_ref().is_some_and(|layout| Arc::ptr_eq(&layout.view, view)) {
             let new = Rc::new(Layout::new(Arc::clone(view), layout.as_deref()));
             self.follow_outages(&new, worker);

@@ -114,7 +114,8 @@ impl Source {
 
     fn log_in(&self, login: &[u8], context: &WorkerContext) -> CmdResult<Client> {
         let login = Login::decode(login).ok_or(CmdError::Syntax)?;
-        let (clients, now) = (&self.server.clients, context.worker.borrow().clock.time().0);
+        let clients = &self.server.clients;
+        let now = context.worker.borrow().clock.time().0;
         let shared = Arc::new(ClientShared::new(clients.next_id(), self.origin.clone(), now));
         // List the client first, so that a concurrent deletion of its user finds it.
         clients.insert(Arc::clone(&shared));

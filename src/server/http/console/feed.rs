@@ -138,7 +138,8 @@ impl Feed {
         let utf8 = |bytes: &[u8]| {
             String::from_utf8(bytes.to_vec()).map_err(|_| "the login is not valid UTF-8")
         };
-        let (endpoint, is_tls) = (self.endpoint.clone(), self.endpoint.is_tls);
+        let endpoint = self.endpoint.clone();
+        let is_tls = self.endpoint.is_tls;
         let tls = is_tls.then(Client::of_node).transpose().map_err(|error| error.to_string())?;
         let (user, password) = (utf8(&self.user.name)?, utf8(&self.password)?);
         let tls = tls.map(Arc::new);
@@ -151,7 +152,8 @@ impl Feed {
                 self.is_needed(&server, Instant::now())
             });
             let mut state = self.state.lock();
-            (state.latest, state.has_ended) = (None, true);
+            state.latest = None;
+            state.has_ended = true;
         });
         thread.map(drop).map_err(|error| format!("could not start a thread: {error}"))
     }

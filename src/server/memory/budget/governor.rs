@@ -163,7 +163,8 @@ mod tests {
 
         /// Runs until the replica has its snapshot and the writes made meanwhile.
         fn sync(offered_mb: u64, speed_mb: u64) -> Simulation {
-            let (mut run, mut target) = (Simulation::default(), u64::MAX);
+            let mut run = Simulation::default();
+            let mut target = u64::MAX;
             while run.log.start < target {
                 assert!(run.tick(offered_mb * MB / 100, speed_mb * MB / 100), "it is dropped");
                 if run.emitted >= DATASET {

@@ -45,7 +45,8 @@ impl<'a> LoadBudget<'a> {
     /// # Errors
     /// If the load must stop.
     pub(in crate::server) fn advance(&self, bytes: usize) -> Result<(), NoRoom> {
-        let (server, compressor) = (self.server, self.server.keyspace.compressor());
+        let server = self.server;
+        let compressor = self.server.keyspace.compressor();
         compressor.note_loaded(bytes);
         compressor.learn();
         let settings = server.settings.load();

@@ -158,7 +158,8 @@ impl Driver {
     }
 
     fn pace_writers(&mut self, verdict: &Verdict, elapsed: Millis, seen: &Observation) {
-        let (server, rate) = (&*self.server, verdict.write_rate);
+        let server = &*self.server;
+        let rate = verdict.write_rate;
         let was_slowing = std::mem::replace(&mut self.slows_writers, rate.is_some());
         let Observation { resident, limit, held, .. } = *seen;
         match (was_slowing, rate) {
@@ -199,7 +200,8 @@ impl Driver {
     /// Drops whichever holds the most memory: the snapshot, a replica or another client. The AOF
     /// and the link to the primary are never dropped.
     fn drop_largest(&self, seen: &Observation) {
-        let (server, stats) = (&*self.server, &self.server.stats.budget);
+        let server = &*self.server;
+        let stats = &self.server.stats.budget;
         let exempt = ClientFlags::PRIMARY.union(ClientFlags::NO_EVICT);
         let is_eligible = |client: &ClientShared| {
             client.memory() > seen.held_min()
@@ -208,8 +210,8 @@ impl Driver {
         };
         let client = server.clients.filter(is_eligible).into_iter().max_by_key(|it| it.memory());
         let bytes = client.as_ref().map_or(seen.held_min(), |client| client.memory());
-        let (snapshot, Observation { resident, limit, .. }) =
-            (server.keyspace.snapshot_bytes(), *seen);
+        let snapshot = server.keyspace.snapshot_bytes();
+        let Observation { resident, limit, .. } = *seen;
         if snapshot > bytes && !server.conditions.load().contains(Condition::SHUTTING_DOWN) {
             stats.abandoned_snapshots.fetch_add(1, Relaxed);
             tracing::warn!(

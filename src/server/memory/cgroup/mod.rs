@@ -84,7 +84,8 @@ impl MemoryLimit {
         if lowest != server.settings.load().memory_base.cgroup_limit {
             let mut settings = Settings::clone(&server.settings.load());
             settings.set_memory_limits(lowest, self.system);
-            let (limit, maxmemory) = (lowest.unwrap_or(0), settings.maxmemory);
+            let limit = lowest.unwrap_or(0);
+            let maxmemory = settings.maxmemory;
             tracing::info!(limit, maxmemory, "the cgroup memory limit has changed");
             server.apply_settings(Arc::new(settings));
         }

@@ -69,7 +69,8 @@ pub(super) fn step_units(settings: &Settings) -> u64 {
 impl Driver {
     pub(super) fn new() -> Driver {
         let now = Instant::now();
-        let (policy, sample) = (Policy::default(), Sample::default());
+        let policy = Policy::default();
+        let sample = Sample::default();
         Driver { policy, running: None, sample, sample_expires: now, started: now }
     }
 
@@ -103,7 +104,8 @@ impl Driver {
                 Turn::Purged
             }
             Action::StartPass => {
-                let (pass, reclaimed) = (DefragPass::default(), blocks::reclaimed_bytes());
+                let pass = DefragPass::default();
+                let reclaimed = blocks::reclaimed_bytes();
                 self.running = Some(Running { pass, reclaimed, counted_at: now, moved_at: now });
                 blocks::start_draining();
                 Turn::Started

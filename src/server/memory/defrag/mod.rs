@@ -82,7 +82,8 @@ impl DefragThread {
             thread: OnceLock::new(),
             is_stopped: AtomicBool::new(false),
         });
-        let (own, own_server) = (Arc::clone(&shared), Arc::clone(server));
+        let own = Arc::clone(&shared);
+        let own_server = Arc::clone(server);
         let thread =
             thread::Builder::new().name("defrag".to_owned()).spawn(move || own.run(&own_server))?;
         shared.thread.get_or_init(|| thread.thread().clone());
@@ -135,7 +136,8 @@ impl Shared {
     #[cold]
     fn check_resident(&self, server: &Server, lane: usize, allocated: u64) -> u64 {
         let settings = server.settings.load();
-        let (marks, resident) = (Watermarks::of(settings.maxmemory), self.resident.read());
+        let marks = Watermarks::of(settings.maxmemory);
+        let resident = self.resident.read();
         if resident <= marks.low {
             return (marks.low - resident).clamp(ALLOWANCE_MIN, ALLOWANCE_MAX);
         }

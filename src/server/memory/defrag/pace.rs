@@ -51,7 +51,9 @@ mod tests {
 
     /// The thread's CPU share in percent and its number of yields, if each lasts `per_yield`.
     fn run(per_yield: Duration) -> (u128, u32) {
-        let (mut pace, mut paused, mut yields) = (Pace::default(), Duration::ZERO, 0);
+        let mut pace = Pace::default();
+        let mut paused = Duration::ZERO;
+        let mut yields = 0;
         for _ in 0..10_000 {
             match pace.after_step(STEP, 25, CYCLE) {
                 Pause::None => {}

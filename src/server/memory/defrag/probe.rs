@@ -11,8 +11,10 @@ use crate::types::blocks;
 pub(super) fn sample_allocators() -> Sample {
     let read = || -> Result<Sample, tikv_jemalloc_ctl::Error> {
         epoch::advance()?;
-        let (allocated, active) = (stats::allocated::read()? as u64, stats::active::read()? as u64);
-        let (mapped, metadata) = (stats::resident::read()? as u64, stats::metadata::read()? as u64);
+        let allocated = stats::allocated::read()? as u64;
+        let active = stats::active::read()? as u64;
+        let mapped = stats::resident::read()? as u64;
+        let metadata = stats::metadata::read()? as u64;
         Ok(Sample {
             resident: 0,
             used: allocated.saturating_sub(blocks::idle_bytes()),

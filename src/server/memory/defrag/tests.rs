@@ -24,7 +24,8 @@ fn a_pass_starts_only_above_both_thresholds() {
 
 #[test]
 fn effort_follows_fragmentation_and_does_not_drop_during_a_pass() {
-    let (mut policy, mut settings) = (Policy::default(), Settings::default());
+    let mut policy = Policy::default();
+    let mut settings = Settings::default();
     let mut next = |percent: u64, settings: &Settings| {
         policy.next(Millis::ZERO, &sample(100 * MIB, percent * MIB), settings, false)
     };
@@ -52,7 +53,8 @@ fn loading_or_turning_it_off_cancels_the_pass() {
 
 #[test]
 fn futile_passes_back_off_until_new_fragmentation_appears() {
-    let (mut policy, settings) = (Policy::default(), Settings::default());
+    let mut policy = Policy::default();
+    let settings = Settings::default();
     let stuck = sample(10 * MIB, 20 * MIB);
     let mut passes = Vec::new();
     for second in 0..200 {
@@ -72,7 +74,8 @@ fn futile_passes_back_off_until_new_fragmentation_appears() {
 
 #[test]
 fn a_productive_pass_is_followed_by_a_purge_and_another_pass() {
-    let (mut policy, settings) = (Policy::default(), Settings::default());
+    let mut policy = Policy::default();
+    let settings = Settings::default();
     let sparse = sample(10 * MIB, 20 * MIB);
     policy.next(Millis::ZERO, &sparse, &settings, false);
     policy.end_pass(Millis::ZERO, 2 * MIB);

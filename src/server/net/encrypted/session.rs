@@ -100,7 +100,8 @@ impl Session {
     }
 
     fn new(side: Side) -> Session {
-        let (partial, left) = (Vec::new(), Leftovers::default());
+        let partial = Vec::new();
+        let left = Leftovers::default();
         Session { side, partial, left, unreported: 0, has_failed: false, has_closed: false }
     }
 
@@ -220,7 +221,8 @@ impl Session {
             return Err(ErrorKind::BrokenPipe.into());
         }
         let (gathered, records) = scratch.split_at_mut(WRITE_MAX);
-        let (plaintext, mut len) = (gather(slices, gathered), 0);
+        let plaintext = gather(slices, gathered);
+        let mut len = 0;
         self.run(Job::Encrypt { plaintext, records, len: &mut len })?;
         self.unreported = plaintext.len();
         // rustls may have queued a message that precedes these records.

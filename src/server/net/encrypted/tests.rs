@@ -106,7 +106,8 @@ fn reported_bytes_have_reached_the_socket_whatever_it_takes_at_a_time() {
     for version in [&TLS12, &TLS13] {
         for (capacity, piece) in [(7, 100_000), (5_000, 13), (16_406, 16_384), (1 << 20, 4_096)] {
             let (mut client, mut server) = connected(version, capacity);
-            let (mut written, mut received) = (0, Vec::new());
+            let mut written = 0;
+            let mut received = Vec::new();
             while written < data.len() {
                 let (head, tail) = data[written..].split_at(9.min(data.len() - written));
                 let (session, mut pipe) = client.towards(&mut server, capacity);

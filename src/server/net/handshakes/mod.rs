@@ -91,7 +91,8 @@ struct Pending {
 
 impl Handshakes {
     pub(in crate::server) fn new(listening: Listening, port: Port) -> Handshakes {
-        let (tasks, pending) = (JoinSet::new(), BTreeMap::new());
+        let tasks = JoinSet::new();
+        let pending = BTreeMap::new();
         Handshakes { listening, port, tasks, pending, next_serial: 0, pending_max: usize::MAX }
     }
 
@@ -119,7 +120,8 @@ impl Handshakes {
         loop {
             let oldest = self.pending.values().next();
             let full = oldest.filter(|_| self.pending.len() >= self.pending_max);
-            let (free_at, listening) = (full.map(|oldest| oldest.started + GRACE), &self.listening);
+            let free_at = full.map(|oldest| oldest.started + GRACE);
+            let listening = &self.listening;
             let next = async move {
                 if let Some(at) = free_at {
                     sleep_until(at).await;
@@ -161,7 +163,9 @@ impl Handshakes {
             oldest.task.abort();
             log_rejection(&oldest.peer, "too many TLS handshakes (tls-max-pending-handshakes)");
         }
-        let (port, serial, address) = (self.port, self.next_serial, peer.clone());
+        let port = self.port;
+        let serial = self.next_serial;
+        let address = peer.clone();
         let threads = if port == Port::Bus { &threads::LINKS } else { &*threads::CLIENTS };
         let task = async move {
             let opened = timeout(policy.timeout, open(socket, config, policy.allows_plain)).await;

@@ -59,7 +59,8 @@ mod tests {
 
     #[test]
     fn each_reason_is_logged_once_per_window_up_to_a_limit() {
-        let (mut limiter, start) = (Limiter::new(), Instant::now());
+        let mut limiter = Limiter::new();
+        let start = Instant::now();
         assert_eq!(limiter.admit(start, "expired"), Some(0));
         assert_eq!(limiter.admit(start + WINDOW - Duration::from_millis(1), "expired"), None);
         assert_eq!(limiter.admit(start + WINDOW, "expired"), Some(1));

@@ -58,7 +58,8 @@ pub(super) struct Certificate<'a> {
 impl<'a> Certificate<'a> {
     pub(super) fn parse(der: &'a [u8]) -> Result<Certificate<'a>, CertificateError> {
         let parsed = certificate::parse(der)?;
-        let (mut key_id, mut authority) = (None, None);
+        let mut key_id = None;
+        let mut authority = None;
         for extension in parsed.extensions() {
             match extension.parsed_extension() {
                 ParsedExtension::SubjectKeyIdentifier(id) => key_id = Some(id.0),
@@ -66,7 +67,8 @@ impl<'a> Certificate<'a> {
                 _ => {}
             }
         }
-        let (subject, issuer) = (Name::of(parsed.subject()), Name::of(parsed.issuer()));
+        let subject = Name::of(parsed.subject());
+        let issuer = Name::of(parsed.issuer());
         Ok(Certificate { parsed, subject, issuer, key_id, authority })
     }
 
@@ -102,7 +104,8 @@ impl<'a> Certificate<'a> {
     }
 
     pub(super) fn check_signed_by(&self, issuer: &Certificate<'_>) -> Result<(), CertificateError> {
-        let (algorithm, key) = (&self.parsed.signature_algorithm, issuer.parsed.public_key());
+        let algorithm = &self.parsed.signature_algorithm;
+        let key = issuer.parsed.public_key();
         if *algorithm != self.parsed.tbs_certificate.signature {
             return Err(CertificateError::BadSignature);
         }
@@ -130,7 +133,8 @@ impl<'a> Certificate<'a> {
         }
         let key = SubjectPublicKeyInfoDer::from(key.raw);
         let key = RawPublicKeyEntity::try_from(&key).map_err(|_| CertificateError::BadEncoding)?;
-        let (message, signature) = (&self.parsed.tbs_certificate, &self.parsed.signature_value);
+        let message = &self.parsed.tbs_certificate;
+        let signature = &self.parsed.signature_value;
         let verifies = |it| key.verify_signature(it, message.as_ref(), &signature.data).is_ok();
         algorithms.into_iter().any(verifies).then_some(()).ok_or(CertificateError::BadSignature)
     }
@@ -149,7 +153,8 @@ pub(super) fn check_contents(
 ) -> Result<(), CertificateError> {
     let mut intermediates = 0;
     for (index, current) in chain.iter().enumerate() {
-        let (parsed, issuers) = (&current.parsed, &chain[index + 1..]);
+        let parsed = &current.parsed;
+        let issuers = &chain[index + 1..];
         Period::of(parsed).check(now)?;
         check_extensions(parsed)?;
         if index == 0 {

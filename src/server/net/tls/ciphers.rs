@@ -68,7 +68,8 @@ pub(super) struct Selection {
 
 impl Selection {
     pub(super) fn provider(&self, groups: Groups) -> Arc<CryptoProvider> {
-        let (cipher_suites, kx_groups) = (self.suites.clone(), groups.to_vec());
+        let cipher_suites = self.suites.clone();
+        let kx_groups = groups.to_vec();
         Arc::new(CryptoProvider { cipher_suites, kx_groups, ..super::provider() })
     }
 }
@@ -119,7 +120,8 @@ fn long_lived(suite: &SupportedCipherSuite) -> Option<SupportedCipherSuite> {
 /// Whether the list permits TLS 1.2, and TLS 1.3.
 fn protocols(list: &str, warnings: &mut Vec<String>) -> Result<(bool, bool), ConfigError> {
     let refused = |reason: String| Err(ConfigError::new("tls-protocols", reason));
-    let (mut has_12, mut has_13) = (false, false);
+    let mut has_12 = false;
+    let mut has_13 = false;
     for name in list.split_ascii_whitespace() {
         match name.to_ascii_lowercase().as_str() {
             "tlsv1.2" => has_12 = true,
@@ -158,7 +160,8 @@ fn tls12_suites(
     warnings: &mut Vec<String>,
 ) -> Result<Vec<&'static Suite>, ConfigError> {
     let mut chosen: Vec<&'static Suite> = Vec::new();
-    let (mut banned, mut skipped) = (Vec::new(), Vec::new());
+    let mut banned = Vec::new();
+    let mut skipped = Vec::new();
     for rule in expression.split([':', ',', ';', ' ']).filter(|rule| !rule.is_empty()) {
         let (operator, keywords) =
             rule.split_at(usize::from(rule.starts_with(['!', '-', '+', '@'])));

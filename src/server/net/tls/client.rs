@@ -68,7 +68,8 @@ impl Client {
             return Err(ConfigError::new("sni", "this is not a valid host name"));
         }
         let trust = (!options.insecure).then(|| load_trust(options)).transpose()?;
-        let (ciphers, suites) = (options.ciphers.as_deref(), options.ciphersuites.as_deref());
+        let ciphers = options.ciphers.as_deref();
+        let suites = options.ciphersuites.as_deref();
         let selection = ciphers::select(None, ciphers, suites, &mut Vec::new())?;
         let builder = ClientConfig::builder_with_provider(selection.provider(groups::ALL))
             .with_protocol_versions(&selection.versions)
@@ -86,7 +87,8 @@ impl Client {
             }
         };
         template.resumption = Resumption::disabled();
-        let (sni, checks_names) = (options.sni.clone(), !options.skip_name_check);
+        let sni = options.sni.clone();
+        let checks_names = !options.skip_name_check;
         Ok(Client { template, trust, sni, checks_names, is_node: false, aliases: Mutex::default() })
     }
 

@@ -84,7 +84,8 @@ fn is_valid(name: &GeneralName<'_>) -> bool {
 
 /// The subject, its mail addresses, and the alternative names. `None` if one is malformed.
 fn names<'a>(certificate: &'a X509Certificate<'_>) -> Option<Vec<GeneralName<'a>>> {
-    let (subject, mut names) = (certificate.subject(), Vec::new());
+    let subject = certificate.subject();
+    let mut names = Vec::new();
     if subject.iter_attributes().next().is_some() {
         names.push(GeneralName::DirectoryName(subject.clone()));
     }
@@ -166,7 +167,8 @@ fn is_within(name: &GeneralName<'_>, base: &GeneralName<'_>) -> Option<bool> {
 
 /// Whether the host is the domain or below it. A domain that starts with a dot excludes itself.
 fn is_in_domain(host: &str, domain: &str) -> bool {
-    let (host, domain) = (host.to_ascii_lowercase(), domain.to_ascii_lowercase());
+    let host = host.to_ascii_lowercase();
+    let domain = domain.to_ascii_lowercase();
     let is_whole_labels = domain.is_empty() || domain.starts_with('.');
     host.strip_suffix(domain.as_str())
         .is_some_and(|rest| is_whole_labels || rest.is_empty() || rest.ends_with('.'))

@@ -71,7 +71,8 @@ impl PemFile {
             Ok(metadata) => metadata.is_file(),
             Err(error) => error.kind() != io::ErrorKind::NotFound,
         });
-        let (mut files, mut skipped) = (Vec::new(), Vec::new());
+        let mut files = Vec::new();
+        let mut skipped = Vec::new();
         for path in paths {
             let mut is_certificate = has_hashed_name(&path);
             let file = PemFile::read(setting, &path).and_then(|file| {
@@ -228,7 +229,8 @@ impl Files {
         if let Some(kept) = kept("tls-ca-cert-") {
             return Ok(Files { server, client, ..kept.clone() });
         }
-        let (mut authorities, mut skipped) = (Vec::new(), Vec::new());
+        let mut authorities = Vec::new();
+        let mut skipped = Vec::new();
         if settings.tls_ca_cert_file.is_some() {
             authorities.push(read("tls-ca-cert-file", &settings.tls_ca_cert_file)?);
         }

@@ -28,7 +28,8 @@ impl Name {
 }
 
 fn canonical(attribute: &AttributeTypeAndValue<'_>) -> Attribute {
-    let (kind, value) = (attribute.attr_type().as_bytes().to_vec(), attribute.attr_value());
+    let kind = attribute.attr_type().as_bytes().to_vec();
+    let value = attribute.attr_value();
     let Some(text) = text(value) else { return (kind, value.tag().0, value.data.to_vec()) };
     let words: Vec<&str> = text.split_ascii_whitespace().collect();
     (kind, Tag::Utf8String.0, words.join(" ").to_ascii_lowercase().into_bytes())

@@ -191,7 +191,8 @@ impl Context {
         role: Role,
         checks_name: bool,
     ) -> [Result<(), CertificateError>; 4] {
-        let (own, now) = (self.own(role), UnixTime::now());
+        let own = self.own(role);
+        let now = UnixTime::now();
         let [before, path] = [previous, self].map(|it| it.trust.path(&it.own(role).cert, now));
         let leaf = || path.first().ok_or(CertificateError::BadEncoding);
         let usable = permits(own, role).then_some(()).ok_or(CertificateError::InvalidPurpose);

@@ -95,7 +95,8 @@ impl Report {
         let descriptor = descriptor.unwrap_or_else(|| LOG_DESCRIPTOR.load(Ordering::Relaxed));
         let report = Report { descriptor, format };
         report.line("=== CRASH REPORT START ===");
-        let (version, pid) = (env!("CARGO_PKG_VERSION"), std::process::id());
+        let version = env!("CARGO_PKG_VERSION");
+        let pid = std::process::id();
         report.line(format_args!("version: redpoll {version}, pid {pid}"));
         report.line(format_args!("cause: {cause}"));
         report.line(format_args!("thread: {}", signals::ThreadName));

@@ -39,7 +39,8 @@ impl PrimaryLink {
         tracing::info!(bytes = total, offset, "MASTER <-> REPLICA sync: receiving the RDB");
         let on_progress = |body: &Body| {
             if let Some(upstream) = &mut server.replication.lock().upstream {
-                let (total, received) = (body.total(), body.received());
+                let total = body.total();
+                let received = body.received();
                 upstream.transfer =
                     Some(Transfer { total, received, last_received: unix_millis() });
             }

@@ -56,7 +56,8 @@ impl PrimaryLink {
     pub(super) fn new(server: Arc<Server>) -> PrimaryLink {
         let mut rng = Rng::from_entropy();
         let worker = Worker::new(server.lane(Lane::Replication), Arc::clone(&server), rng.fork());
-        let (backoff, dialer) = (ResyncBackoff::default(), Dialer::default());
+        let backoff = ResyncBackoff::default();
+        let dialer = Dialer::default();
         PrimaryLink { worker, server, rng, backoff, dialer, cluster_primary: None }
     }
 
@@ -72,7 +73,8 @@ impl PrimaryLink {
             let Some((host, port)) = self.choose_address(is_tls) else { return };
             let Err(cut) = self.attempt(&host, port, is_tls).await;
             let was_up = self.with_role(|role| role.is_linked());
-            let (reason, now) = (with_causes(&cut), unix_millis());
+            let reason = with_causes(&cut);
+            let now = unix_millis();
             self.with_role(|role| {
                 // INFO prints the reason, which may contain text from the primary.
                 let printable = reason.replace(char::is_control, " ").chars().take(300).collect();
@@ -120,7 +122,8 @@ impl PrimaryLink {
     fn choose_address(&mut self, is_tls: bool) -> Option<(String, u16)> {
         let mut chosen = None;
         if let (Some(view), Some(primary)) = (&self.server.cluster, &mut self.cluster_primary) {
-            let (view, expected) = (view.load(), &mut primary.expected);
+            let view = view.load();
+            let expected = &mut primary.expected;
             let known = view.nodes.iter().find(|it| it.id == expected.node && it.ip == expected.ip);
             chosen = known.map(|node| node.client_port(is_tls)).filter(|&port| port != 0);
             expected.port = chosen.unwrap_or(expected.port);
@@ -260,7 +263,8 @@ impl PrimaryLink {
     fn resume(&self, id: Option<ReplId>) {
         change(&self.server, |end| role::Input::Resumed { id, end });
         self.server.notify_member(MemberEvent::PartialResync);
-        let (replid, offset) = (id.map(tracing::field::display), self.server.log.end());
+        let replid = id.map(tracing::field::display);
+        let offset = self.server.log.end();
         tracing::info!(replid, offset, "Successful partial resynchronization with primary");
     }
 }

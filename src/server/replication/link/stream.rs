@@ -134,7 +134,8 @@ impl PrimaryLink {
         let _replacing = self.server.replacing.lock();
         self.worker.clock.resync();
         if state.catch_up.is_behind(self.worker.settings().replica_parallel_apply_lag) {
-            let (Wire { stream, buffer, .. }, mut count) = (&mut *wire, 0);
+            let Wire { stream, buffer, .. } = &mut *wire;
+            let mut count = 0;
             let refill = |buffer: &mut BytesMut| count += read_available(stream, buffer);
             let has_more = state.parallel.run(&mut state.session, &mut self.worker, buffer, refill);
             if count > 0 {
@@ -167,7 +168,8 @@ impl PrimaryLink {
         let received = self.server.log.end() + (state.session.fed() + buffered) as u64;
         self.with_role(|role| {
             if let Some(upstream) = &mut role.upstream {
-                (upstream.last_received, upstream.received) = (now, received);
+                upstream.last_received = now;
+                upstream.received = received;
             }
         });
     }
@@ -177,7 +179,8 @@ impl PrimaryLink {
             return Ok(());
         }
         let offset = self.server.member().map_or(offset, |member| member.limit_to_fsynced(offset));
-        let (offset, synced) = (offset.to_string(), self.server.durability.synced_to().to_string());
+        let offset = offset.to_string();
+        let synced = self.server.durability.synced_to().to_string();
         let mut args: Vec<&[u8]> = vec![b"REPLCONF", b"ACK", offset.as_bytes()];
         if self.server.settings.load().appendonly {
             args.extend([&b"FACK"[..], synced.as_bytes()]);
@@ -188,7 +191,8 @@ impl PrimaryLink {
 
 /// Reads from the primary. Returns the number of bytes, and whether the read had to wait.
 async fn read_noting_wait(wire: &mut Wire) -> Result<(usize, bool), LinkError> {
-    let (mut read, mut has_waited) = (pin!(wire.read_some()), false);
+    let mut read = pin!(wire.read_some());
+    let mut has_waited = false;
     let count = poll_fn(|cx| {
         let polled = read.as_mut().poll(cx);
         has_waited |= polled.is_pending();
@@ -201,7 +205,8 @@ async fn read_noting_wait(wire: &mut Wire) -> Result<(usize, bool), LinkError> {
 /// Appends what has arrived to `buffer`, without waiting. Returns the number of bytes. The link's
 /// next regular read finds out if the connection has ended.
 fn read_available(stream: &mut Stream, buffer: &mut BytesMut) -> usize {
-    let (before, mut cx) = (buffer.len(), Context::from_waker(Waker::noop()));
+    let before = buffer.len();
+    let mut cx = Context::from_waker(Waker::noop());
     buffer.reserve(REFILL_BYTES.saturating_sub(before));
     while buffer.len() < REFILL_BYTES {
         if !matches!(pin!(stream.read_buf(buffer)).poll(&mut cx), Poll::Ready(Ok(1..))) {
@@ -236,7 +241,8 @@ impl RegisteredLink {
         let origin = stream.origin(&stream.peer()?);
         let client = Arc::new(ClientShared::new(server.clients.next_id(), origin, unix_millis()));
         server.clients.insert(Arc::clone(&client));
-        let (awaits_disk, requested) = (Cell::new(false), Cell::new(0));
+        let awaits_disk = Cell::new(false);
+        let requested = Cell::new(0);
         Ok(RegisteredLink { server: Arc::clone(server), client, awaits_disk, requested })
     }
 
@@ -246,7 +252,8 @@ impl RegisteredLink {
     /// Call it before acknowledging, so that this acknowledgement or the next follows the fsync.
     fn await_disk(&self, offset: u64) {
         self.requested.set(offset);
-        let (server, reach) = (&self.server, WritePosition::in_log(offset));
+        let server = &self.server;
+        let reach = WritePosition::in_log(offset);
         let settings = server.settings.load();
         // A GETACK must not cause fsyncs that the policy would not do.
         let is_synced = settings.appendonly && settings.appendfsync != Fsync::No;

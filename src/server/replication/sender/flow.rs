@@ -22,7 +22,8 @@ impl ReplicaSender<'_> {
     /// Keeps updating the replica's reported lag and its permit, which limits the log's growth.
     /// Never returns.
     pub(super) async fn control_flow(&self) -> End {
-        let (writers, id) = (&self.server.replication.writers, self.client.id);
+        let writers = &self.server.replication.writers;
+        let id = self.client.id;
         loop {
             let now = self.pace();
             if self.ask == SyncRequest::Legacy {
@@ -49,9 +50,12 @@ impl ReplicaSender<'_> {
 
     /// Steps the pacer and publishes its permit. Returns the current time.
     pub(super) fn pace(&self) -> Millis {
-        let (server, now) = (self.server, unix_millis());
+        let server = self.server;
+        let now = unix_millis();
         let Some(sent) = self.sent.get() else { return now };
-        let (end, lag, settings) = (server.log.end(), self.lag.get(), server.settings.load());
+        let end = server.log.end();
+        let lag = self.lag.get();
+        let settings = server.settings.load();
         self.meter.borrow_mut().record(now, end);
         // A replica cannot slow its own primary's stream, so it does not wait for sub-replicas.
         let applies =
@@ -72,7 +76,8 @@ impl ReplicaSender<'_> {
 
     /// Updates the lag with an acknowledgement of `offset`.
     pub(super) fn measure_lag(&self, offset: u64) {
-        let (now, mut meter) = (unix_millis(), self.meter.borrow_mut());
+        let now = unix_millis();
+        let mut meter = self.meter.borrow_mut();
         if self.sent.get().is_some() {
             meter.record(now, self.server.log.end());
             meter.acknowledge(now, offset);

@@ -57,7 +57,8 @@ impl ReplicaSender<'_> {
                 self.acked.notified().await;
             }
         }
-        let (replica, offset) = (self.name(), reader.offset());
+        let replica = self.name();
+        let offset = reader.offset();
         tracing::info!(%replica, offset, "Synchronization with replica succeeded (full resync)");
         Ok((reader, generation))
     }

@@ -13,7 +13,9 @@ impl ReplicaSender<'_> {
     pub(super) async fn watch_limits(&self) -> End {
         loop {
             tokio::time::sleep(TICK).await;
-            let (now, behind, limits) = (unix_millis(), self.behind(), self.limits());
+            let now = unix_millis();
+            let behind = self.behind();
+            let limits = self.limits();
             self.client.output_bytes.store(behind, Ordering::Relaxed);
             if let Some(place) = &*self.place.borrow() {
                 place.allow(limits.retained_max());

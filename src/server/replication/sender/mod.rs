@@ -186,7 +186,8 @@ impl ReplicaSender<'_> {
                     false => "+CONTINUE\r\n".to_owned(),
                 };
                 self.enter(Phase::Online);
-                let (replica, offset) = (self.name(), reader.offset());
+                let replica = self.name();
+                let offset = reader.offset();
                 tracing::info!(%replica, offset, "Partial resynchronization request accepted");
                 self.write(write, line.as_bytes()).await?;
                 (reader, generation)

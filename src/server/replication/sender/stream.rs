@@ -70,7 +70,8 @@ impl ReplicaSender<'_> {
     pub(super) fn release_acknowledged(&self) {
         let place = self.place.borrow();
         let (Some(sent), Some(reader)) = (self.sent.get(), &*place) else { return };
-        let (before, delivered) = (reader.offset(), self.delivered_offset(sent));
+        let before = reader.offset();
+        let delivered = self.delivered_offset(sent);
         reader.advance_to(delivered.max(before));
         if delivered.saturating_sub(before) >= CHUNK_BYTES as u64 {
             self.server.log.release_unneeded();

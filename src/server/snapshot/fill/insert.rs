@@ -83,7 +83,8 @@ impl<'a> Inserter<'a> {
     }
 
     pub(super) fn batch(&self, number: usize, batch: &RawBatch) {
-        let (now, mut records) = (unix_millis(), batch.iter());
+        let now = unix_millis();
+        let mut records = batch.iter();
         let mut unreported = 0;
         for start in (0..batch.len()).step_by(CHUNK_KEYS) {
             let count = CHUNK_KEYS.min(batch.len() - start);
@@ -195,7 +196,8 @@ impl<'a> Inserter<'a> {
             self.leave_out(db, key);
             return Ok(());
         }
-        let (now, keyspace) = (unix_millis(), self.keyspace);
+        let now = unix_millis();
+        let keyspace = self.keyspace;
         let clock = Clock::new(now, keyspace.lru_mode());
         let lru = lru_metadata(&clock, usage);
         let entry = value.into_compressed_entry(keyspace.compressor(), &key, expiry, lru);

@@ -124,7 +124,8 @@ pub(in crate::server) fn fill<R: Read>(
         let (batches, waiting) = sync_channel(threads * BATCHES_WAITING);
         let waiting = Arc::new(Mutex::new(waiting));
         let start = |&number: &usize| {
-            let (placing, waiting) = (&placing, Arc::clone(&waiting));
+            let placing = &placing;
+            let waiting = Arc::clone(&waiting);
             let thread = std::thread::Builder::new().name("loader".to_owned());
             let started = thread.spawn_scoped(scope, move || placing.work(number, &waiting));
             started

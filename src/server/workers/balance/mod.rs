@@ -106,7 +106,8 @@ impl Balancer {
             1 => MoveConnections::No,
             _ => self.server.settings.load().move_connections,
         };
-        let (now, (then, busy_then)) = (Instant::now(), self.sample.get());
+        let now = Instant::now();
+        let (then, busy_then) = self.sample.get();
         let elapsed = now.saturating_duration_since(then);
         let policy = &mut *self.policy.borrow_mut();
         if elapsed >= TICK_MIN {

@@ -86,7 +86,8 @@ impl Policy {
                     Some(_) if ticks + 1 < TICKS_CONFIRMED => Phase::Watching(ticks + 1),
                     Some(Target { worker, load }) if reserve(worker) => {
                         self.round = self.round.wrapping_add(1);
-                        let (gap, moves_left) = (own - load, MOVES_MAX);
+                        let gap = own - load;
+                        let moves_left = MOVES_MAX;
                         Phase::Measuring(Round { target: worker, own, gap, nanos: 0, moves_left })
                     }
                     Some(_) => Phase::Watching(ticks),
@@ -183,7 +184,8 @@ mod tests {
 
         fn tick(&mut self) -> usize {
             self.now += 1;
-            let (loads, now) = (self.loads(), self.now);
+            let loads = self.loads();
+            let now = self.now;
             for (own, policy) in self.policies.iter_mut().enumerate() {
                 let free = (0..loads.len()).filter(|&it| it != own && self.reserved[it] <= now);
                 let idlest = free.map(|worker| Target { worker, load: loads[worker] });
@@ -197,7 +199,8 @@ mod tests {
             let mut moves = 0;
             for (worker, load, usage) in &mut self.connections {
                 if let Some(target) = self.policies[*worker].after_turn(usage, *load * 100, true) {
-                    (*worker, *usage) = (target, Usage::default());
+                    *worker = target;
+                    *usage = Usage::default();
                     moves += 1;
                 }
             }
@@ -225,7 +228,8 @@ mod tests {
 
     #[test]
     fn short_imbalance_starts_no_round() {
-        let (mut policy, idle) = (Policy::default(), || Some(Target { worker: 1, load: 0 }));
+        let mut policy = Policy::default();
+        let idle = || Some(Target { worker: 1, load: 0 });
         for own in [FULL, FULL, 0, FULL, FULL] {
             policy.tick(own, idle, |_| true);
             assert!(!policy.is_in_round());
@@ -247,7 +251,8 @@ mod tests {
     fn any_constant_load_settles_without_raising_the_peak() {
         for seed in seeds(100) {
             let rng = &mut Rng::from_seed(seed);
-            let (workers, count) = (2 + rng.index(7), 1 + rng.index(40));
+            let workers = 2 + rng.index(7);
+            let count = 1 + rng.index(40);
             let load_max = u64::from(FULL) / count as u64;
             let connection = |_| (rng.index(workers / 2), rng.below(load_max) as Load);
             let mut simulation = Simulation::new(workers, (0..count).map(connection));

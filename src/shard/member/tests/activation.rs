@@ -37,7 +37,8 @@ fn group_is_proposed_only_when_every_member_speaks_version_2() {
 fn proposal_is_acknowledged_only_after_it_is_persisted() {
     let mut world = World::upgraded(1, 2, 1);
     world.tick(P);
-    let (entry, end) = (world.nodes[P].member.entry.clone().expect("an entry"), world.end(P));
+    let entry = world.nodes[P].member.entry.clone().expect("an entry");
+    let end = world.end(P);
     world.nodes[A].member.apply_entry(entry);
     assert!(world.nodes[A].member.acknowledges(end).is_err());
     world.save(A);

@@ -22,7 +22,8 @@ fn link(world: &mut World, node: usize, other: usize) {
 /// Performs one random event.
 fn random_event(world: &mut World) {
     let count = world.nodes.len();
-    let (node, other) = (world.rng.index(count), world.rng.index(count));
+    let node = world.rng.index(count);
+    let other = world.rng.index(count);
     match world.rng.below(24) {
         0..4 => {
             let may = world.nodes[node].member.eligibility() != LeaderEligibility::Ineligible;
@@ -128,7 +129,8 @@ fn no_order_of_events_loses_a_write_in_a_group() {
             // A node that has left is promoted only by giving up the data.
             let is_in_group = |node: &Node| node.member.hard_state.group.active().is_some();
             for node in world.nodes.iter_mut().filter(|node| !is_in_group(node)) {
-                (node.is_primary, node.member.environment.is_primary) = (false, false);
+                node.is_primary = false;
+                node.member.environment.is_primary = false;
             }
             assert_eq!(world.lost(), None, "seed {seed}: {}", world.trace.join("\n"));
         }

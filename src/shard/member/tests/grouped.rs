@@ -43,8 +43,11 @@ impl World {
         let mut member = Member::open(id(node), HardState::default(), self.rng.fork());
         member.environment = self.nodes[node - 1].member.environment.clone();
         member.environment.is_primary = false;
-        let (log, disk) = (Vec::new(), HardState::default());
-        let (follows, wants_failover, is_primary) = (None, false, false);
+        let log = Vec::new();
+        let disk = HardState::default();
+        let follows = None;
+        let wants_failover = false;
+        let is_primary = false;
         self.nodes.push(Node { member, log, disk, follows, wants_failover, is_primary });
         node
     }
@@ -86,7 +89,8 @@ impl World {
         }
         let there = &mut self.nodes[node];
         there.log.clear();
-        (there.follows, there.is_primary, there.member.environment.is_primary) =
-            (None, false, false);
+        there.follows = None;
+        there.is_primary = false;
+        there.member.environment.is_primary = false;
     }
 }

@@ -42,7 +42,8 @@ fn node_that_left_neither_votes_nor_campaigns_with_its_old_log() {
 
 #[test]
 fn messages_of_another_group_or_of_version_1_change_nothing() {
-    let (mut world, other) = (shard(), World::grouped(2, 2, 1));
+    let mut world = shard();
+    let other = World::grouped(2, 2, 1);
     let term = Term::new(99, id(A));
     let position = LogPosition { term: Some(term), offset: 0 };
     let request = MessageKind::RequestVote { term, position, is_forced: true };
@@ -57,8 +58,10 @@ fn messages_of_another_group_or_of_version_1_change_nothing() {
 
 #[test]
 fn member_refuses_a_primary_outside_its_group_unless_an_operator_names_it() {
-    let (mut world, mut other) = (shard(), World::grouped(2, 2, 1));
-    let (now, new) = (world.now, world.add_node());
+    let mut world = shard();
+    let mut other = World::grouped(2, 2, 1);
+    let now = world.now;
+    let new = world.add_node();
     let identity = world.nodes[B].member.handshake_identity(true).expect("it is wanted");
     let of_other = other.nodes[P].member.on_handshake(now, identity, true, 0).expect("it leads");
     let of_new = world.nodes[new].member.on_handshake(now, identity, true, 0).expect("it is free");
@@ -197,7 +200,8 @@ fn leader_learns_a_vote_that_a_former_member_has_cast_since_it_left() {
 
 #[test]
 fn node_that_left_ignores_a_late_handshake_reply_of_its_old_primary() {
-    let (mut world, other) = (shard(), id(9));
+    let mut world = shard();
+    let other = id(9);
     let identity = world.nodes[B].member.handshake_identity(true).expect("it is wanted");
     let leads = world.nodes[P].member.on_handshake(world.now, identity, true, 0).expect("it leads");
     world.leave(B);
@@ -227,7 +231,8 @@ fn node_that_left_is_not_elected_on_the_entry_that_ends_its_old_group() {
 
 #[test]
 fn replica_accepts_a_foreign_primary_once_a_former_member_reports_the_end_of_the_group() {
-    let (mut world, mut other) = (shard(), World::grouped(2, 2, 1));
+    let mut world = shard();
+    let mut other = World::grouped(2, 2, 1);
     let identity = world.nodes[B].member.handshake_identity(true).expect("it is wanted");
     let reply = other.nodes[P].member.on_handshake(world.now, identity, true, 0).expect("it leads");
     let accepts =
@@ -236,7 +241,8 @@ fn replica_accepts_a_foreign_primary_once_a_former_member_reports_the_end_of_the
     assert!(!accepts(&mut world));
     world.tick(B);
     assert!(world.messages.iter().any(|(_, to, it)| *to == A && it.kind == MessageKind::Probe));
-    let (group, vote) = (world.group(B), world.report(B).term);
+    let group = world.group(B);
+    let vote = world.report(B).term;
     for (exit, voted_term, has_ended) in
         [(Exit::Left, vote, false), (Exit::Ended, None, false), (Exit::Ended, vote, true)]
     {
@@ -252,7 +258,8 @@ fn replica_learns_of_the_end_of_the_group_although_a_full_sync_has_skipped_that_
     world.nodes[P].member.environment.wanted = 0;
     world.settle(P, &[A]);
     assert!(!world.nodes[P].member.requires_quorum());
-    (world.nodes[B].log, world.nodes[B].follows) = (world.nodes[P].log.clone(), Some((P, term)));
+    world.nodes[B].log = world.nodes[P].log.clone();
+    world.nodes[B].follows = Some((P, term));
     world.notify(B, MemberEvent::FullSync);
     world.notify(P, MemberEvent::ReplicaConnected);
     world.pull(B, ALL);

@@ -17,7 +17,8 @@ fn member_that_was_away_counts_when_another_has_failed() {
         *(if is_known { &mut world.failed } else { &mut world.outside }) = vec![B];
         world.settle(P, &[A]);
         expect_members(&world, &[P, A, B]);
-        (world.failed, world.outside) = (vec![A], Vec::new());
+        world.failed = vec![A];
+        world.outside = Vec::new();
         world.settle(P, &[B]);
         assert!(world.commits(P, &[B]));
     }
@@ -63,7 +64,8 @@ fn operator_shrinks_a_list_below_2w_plus_1() {
         |world| world.step(P, Input::Forget(id(B))),
         |world| (world.nodes[P].member.environment.barred, world.outside) = (vec![id(B)], vec![B]),
         |world| {
-            let (reason, primary) = (Reason::Operator, Some(id(P)));
+            let reason = Reason::Operator;
+            let primary = Some(id(P));
             let departure = Departure { request: 7, reason, primary };
             world.nodes[B].member.environment.departure = Some(departure);
             world.settle(P, &[A, B]);

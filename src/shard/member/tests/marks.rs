@@ -12,7 +12,8 @@ struct File(StoredLog, DataFile);
 impl World {
     /// The file of a node that has written its whole log.
     fn file(&mut self, node: usize) -> File {
-        let (replid, end) = (format!("{:040x}", 7).parse().expect("an id"), self.end(node));
+        let replid = format!("{:040x}", 7).parse().expect("an id");
+        let end = self.end(node);
         let stored = self.nodes[node].member.stored_log(replid, end).expect("a log state");
         let synced = Some(stored.stamp.position_offset());
         File(stored, DataFile::Aof { synced })
@@ -149,7 +150,8 @@ fn mark_of_the_old_release_counts_for_an_aof_that_it_has_continued() {
     let mut world = World::grouped(1, 3, 1);
     let outdated = world.file(B);
     assert!(world.commits(P, &[B]));
-    let (offset, entry) = (world.end(B), world.nodes[B].member.entry.clone().expect("an entry"));
+    let offset = world.end(B);
+    let entry = world.nodes[B].member.entry.clone().expect("an entry");
     world.nodes[B].disk.mark = Some(Mark { replid: None, offset, entry });
     assert!(world.load(B, outdated));
     assert_eq!(world.nodes[B].member.log_position(0).offset, offset);
@@ -178,7 +180,8 @@ fn writes_outside_a_term_do_not_raise_the_position_across_clean_restarts() {
 #[test]
 fn recovering_node_takes_its_stored_state_only_at_a_partial_resync() {
     let mut world = World::grouped(1, 3, 1);
-    let (file, group) = (world.file(B), world.group(B));
+    let file = world.file(B);
+    let group = world.group(B);
     assert!(!world.load(B, file) && world.group(B).is_none());
     assert!(world.link(B, P));
     assert_eq!(world.group(B), group);

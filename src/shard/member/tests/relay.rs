@@ -34,7 +34,8 @@ impl Storage for Disk {
 #[test]
 fn vote_fences_the_log_at_once_and_is_sent_only_after_it_is_saved() {
     let mut world = World::new(1, 3, 1, Without::Nothing);
-    let (now, end) = (world.now, world.end(VOTER));
+    let now = world.now;
+    let end = world.end(VOTER);
     let node = &mut world.nodes[VOTER];
     let mut relay = Relay::new(id(VOTER), Disk { saved: node.disk.clone(), is_failing: true });
     let status = || ServerStatus { is_replica: true, is_linked: true, is_ready: true, wanted: 1 };
@@ -89,7 +90,8 @@ fn primary_whose_vote_requests_get_no_reply_stops_serving() {
 #[test]
 fn primary_ends_its_guarantee_only_on_recent_reports_that_its_group_has_ended() {
     let mut world = World::grouped(1, 3, 1);
-    let (group, term) = (world.group(P), Term::new(9, id(A)));
+    let group = world.group(P);
+    let term = Term::new(9, id(A));
     let report_end = |world: &mut World, from| {
         let kind = MessageKind::Gone { exit: Exit::Ended, voted_term: Some(term) };
         world.step(P, Input::Received { from: id(from), message: ShardMessage { group, kind } });

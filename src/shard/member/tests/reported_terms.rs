@@ -39,7 +39,9 @@ fn a_false_report_of_a_vote_starts_no_election() {
     for sender in [REPLICA, UNKNOWN] {
         for number in [2, 1 << 48, u64::MAX] {
             let mut world = shard();
-            let (before, now, end) = (vote(&world, PRIMARY), world.now, world.end(PRIMARY));
+            let before = vote(&world, PRIMARY);
+            let now = world.now;
+            let end = world.end(PRIMARY);
             let report = identity(sender, Some(Term::new(number, id(sender))));
             let leader = &mut world.nodes[PRIMARY].member;
             assert_eq!(leader.on_handshake(now, report, false, end), None);
@@ -65,7 +67,8 @@ fn a_true_report_of_a_vote_makes_the_leader_campaign_above_it() {
             .to_string();
         world.nodes[REPLICA].disk = saved.parse().expect("the saved state loads");
         world.restart(REPLICA, 0);
-        let (now, end) = (world.now, world.end(PRIMARY));
+        let now = world.now;
+        let end = world.end(PRIMARY);
         world.nodes[PRIMARY].member.on_handshake(now, identity(REPLICA, voted), false, end);
         settle(&mut world);
         assert!(vote(&world, PRIMARY) > voted && world.leads(PRIMARY), "{number}");
@@ -78,7 +81,8 @@ fn no_message_raises_a_term_above_the_ceiling() {
     let mut world = shard();
     let term = Term::new(ceiling(0, world.now) + 1, id(2));
     let position = LogPosition { term: Some(term), offset: u64::MAX };
-    let (own, before) = (vote(&world, REPLICA), world.nodes[REPLICA].member.next_number());
+    let own = vote(&world, REPLICA);
+    let before = world.nodes[REPLICA].member.next_number();
     world.arrive(2, REPLICA, plain(MessageKind::RequestVote { term, position, is_forced: true }));
     let rejected = plain(MessageKind::VoteRejected {
         term: Term::new(before, id(REPLICA)),
@@ -100,7 +104,8 @@ fn no_message_raises_a_term_above_the_ceiling() {
 #[test]
 fn unknown_names_cannot_keep_a_member_from_linking() {
     let mut world = shard();
-    let (now, end) = (world.now, world.end(PRIMARY));
+    let now = world.now;
+    let end = world.end(PRIMARY);
     let leader = &mut world.nodes[PRIMARY].member;
     leader.links = Default::default(); // as after an election
     for unknown in 100..3000 {

@@ -323,7 +323,8 @@ fn failed_candidate_accepts_a_primary_that_turned_the_guarantee_off() {
     world.tick(B);
     world.step(P, Input::ForceLead);
     let trusts = |world: &mut World| {
-        let (now, end) = (world.now, world.end(P));
+        let now = world.now;
+        let end = world.end(P);
         let identity = world.nodes[B].member.handshake_identity(true).expect("it is wanted");
         let primary = &mut world.nodes[P].member;
         let reply = primary.on_handshake(now, identity, true, end);

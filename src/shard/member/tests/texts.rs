@@ -61,7 +61,8 @@ fn entries_messages_and_hard_state_round_trip() {
 
 #[test]
 fn handshake_round_trips_and_keeps_the_forms_of_version_1() {
-    let (node, term) = (id(2), Term { generation: 3, number: 7, leader: id(2) });
+    let node = id(2);
+    let term = Term { generation: 3, number: 7, leader: id(2) };
     let group: Option<Group> = format!("{}?", id(5)).parse().ok();
     let identity = Identity { id: node, voted_term: Some(term), group, version: 2 };
     assert_eq!(identity.member_option(), format!("{node} 7-{node}"));
@@ -71,7 +72,8 @@ fn handshake_round_trips_and_keeps_the_forms_of_version_1() {
     for wrong in ["", "2", "2 - x", "2 g 0", "256 - 0"] {
         assert!(GroupOption::parse(wrong).is_err(), "{wrong}");
     }
-    let (none, both) = (Groups::default(), Groups { own: group, exit: Some(Exit::Left) });
+    let none = Groups::default();
+    let both = Groups { own: group, exit: Some(Exit::Left) };
     let free = HandshakeReply::GuaranteeOff(None, none);
     let leads = HandshakeReply::Leads(term.without_generation(), 9, none);
     assert_eq!([free.to_string(), leads.to_string()], ["FREE", &format!("LEADS 7-{node} 9")]);
@@ -107,7 +109,8 @@ fn sentinel_requests_and_replies_round_trip() {
     let list = Membership { members: [id(1), id(2)].into(), needed: 1 };
     let flags = [(true, false), (false, true)];
     for (list, (is_primary, may_lead)) in [Membership::default(), list].into_iter().zip(flags) {
-        let (requires_quorum, is_intact) = (!is_primary, may_lead);
+        let requires_quorum = !is_primary;
+        let is_intact = may_lead;
         let me = id(1);
         let status = MemberStatus {
             me,

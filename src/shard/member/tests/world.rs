@@ -216,7 +216,8 @@ impl World {
 
     /// The cluster promotes this node, with or without shard votes.
     pub fn lead(&mut self, node: usize) {
-        (self.nodes[node].follows, self.nodes[node].is_primary) = (None, true);
+        self.nodes[node].follows = None;
+        self.nodes[node].is_primary = true;
         self.nodes[node].member.environment.is_primary = true;
         self.nodes[node].with_member(|member, log| member.promote(true, log.end(), log, |_| {}));
         self.note(format!("{node} is promoted in {:?}", self.nodes[node].member.leader_term()));
@@ -247,7 +248,8 @@ impl World {
     /// Performs the handshake of `node` with `primary`, without transferring data. Returns the
     /// primary's term if both sides accept the link.
     pub fn handshake(&mut self, node: usize, primary: usize) -> Option<Option<Term>> {
-        let (now, end) = (self.now, self.end(primary));
+        let now = self.now;
+        let end = self.end(primary);
         let identity = self.nodes[node].member.handshake_identity(true)?;
         let mut reply = self.nodes[primary].member.on_handshake(now, identity, true, end)?;
         if let (Without::IntactAtGoal, HandshakeReply::Leads(_, goal, _)) =
@@ -259,7 +261,8 @@ impl World {
         self.nodes[node].member.environment.primary = Some(id(primary));
         self.nodes[node].member.accept_primary(reply, Some(id(primary))).ok()?;
         self.save(node);
-        (self.nodes[node].follows, self.nodes[node].is_primary) = (None, false);
+        self.nodes[node].follows = None;
+        self.nodes[node].is_primary = false;
         self.note(format!("{node} greets {primary} in {led:?}"));
         Some(led)
     }
@@ -399,7 +402,8 @@ impl World {
         }
         let there = &mut self.nodes[node];
         there.log.truncate(kept);
-        (there.follows, there.wants_failover) = (None, false);
+        there.follows = None;
+        there.wants_failover = false;
         if self.without == Without::VotePersisted {
             there.disk.voted_term = last_entry(&there.log).map(|entry| entry.term);
         }

@@ -68,8 +68,8 @@ mod tests {
 
     #[test]
     fn notices_are_counted_until_they_are_sent_or_the_client_closes() {
-        let (notices, client) =
-            (EvictionNotices::default(), ClientShared::new(1, Origin::here(), Millis(1)));
+        let notices = EvictionNotices::default();
+        let client = ClientShared::new(1, Origin::here(), Millis(1));
         let post = |key: &[u8]| notices.post(&client, Arc::new(Value::Null), key);
         let left_with_output = |bytes| {
             notices.settle(&client, bytes);

@@ -148,7 +148,8 @@ impl Mailbox {
         if self.quiet.load(Ordering::Acquire) {
             return Vec::new();
         }
-        let (mut pushes, mut rest) = (Vec::new(), VecDeque::new());
+        let mut pushes = Vec::new();
+        let mut rest = VecDeque::new();
         let mut inner = self.inner.lock();
         for mail in inner.mail.drain(..) {
             match mail {

@@ -205,7 +205,8 @@ impl Client {
 
     /// Shows other threads how much MULTI has queued.
     pub fn publish_queue(&self) {
-        let (queued, bytes) = (self.transaction.queued.len(), self.transaction.heap_bytes());
+        let queued = self.transaction.queued.len();
+        let bytes = self.transaction.heap_bytes();
         self.shared.queued.store(queued as u64, Ordering::Relaxed);
         self.shared.queued_bytes.store(bytes as u64, Ordering::Relaxed);
     }

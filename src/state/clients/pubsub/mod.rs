@@ -254,7 +254,8 @@ impl PubSub {
             return 0;
         }
         let named = is_named.then(|| message(b"message", &[channel, payload]));
-        let (_order, mut count) = (self.hold_order(), 0);
+        let _order = self.hold_order();
+        let mut count = 0;
         if let Some((message, subscribers)) =
             named.and_then(|it| Some((it, self.channels.get(channel)?)))
         {
@@ -277,7 +278,8 @@ impl PubSub {
         if self.receivers(true, channel) == 0 {
             return 0;
         }
-        let (message, _order) = (message(b"smessage", &[channel, payload]), self.hold_order());
+        let message = message(b"smessage", &[channel, payload]);
+        let _order = self.hold_order();
         self.shard_channels.get(channel).map_or(0, |it| it.deliver(&message, &mut deliver))
     }
 

@@ -68,7 +68,8 @@ impl Readers {
     pub fn add(&self, key: &[u8], reader: u64, is_there: impl Fn(u64) -> bool) {
         let mut stripe = self.stripe(key).lock();
         let Some(entry) = stripe.by_key.get_mut(key) else {
-            let (key, at) = (Arc::<[u8]>::from(key), stripe.keys.len());
+            let key = Arc::<[u8]>::from(key);
+            let at = stripe.keys.len();
             stripe.keys.push(Arc::clone(&key));
             stripe.by_key.insert(key, Entry { at, readers: SmallVec::from_slice(&[reader]) });
             self.keys.fetch_add(1, Ordering::Relaxed);

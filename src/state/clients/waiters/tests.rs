@@ -46,7 +46,8 @@ fn queues_are_served_in_arrival_order_and_can_be_skipped_as_a_whole() {
         enter(&waiters, id, line, std::slice::from_ref(&key));
     }
     let walk = |leave: fn(&Waiter) -> bool| {
-        let (mut last, mut order) = (None, Vec::new());
+        let mut last = None;
+        let mut order = Vec::new();
         while let Some(waiter) = waiters.next(&key, last.as_ref()) {
             order.push(waiter.client.id);
             let place = &waiter.place;

@@ -75,7 +75,8 @@ fn worker_is_woken_once_and_notifies_its_own_connections() {
             self.0.fetch_add(1, Ordering::SeqCst);
         }
     }
-    let (durability, woken) = (Durability::new(1), Arc::new(Woken::default()));
+    let durability = Durability::new(1);
+    let woken = Arc::new(Woken::default());
     let waker = Waker::from(Arc::clone(&woken));
     durability.serve(0, &waker);
     let [first, second, late, stranger] =

@@ -226,7 +226,8 @@ impl Scripts {
     pub fn free_idle_interpreter(&self, lane: usize, bytes_max: usize) {
         let lane = &self.lanes[lane];
         let mut idle = lane.interpreters.lock();
-        let (mut newer, count) = (idle.len(), idle.len());
+        let mut newer = idle.len();
+        let count = idle.len();
         idle.retain_mut(|lease| {
             newer -= 1;
             let is_cheap = newer == 0 && lease.interpreter.memory() <= bytes_max;

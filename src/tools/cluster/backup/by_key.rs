@@ -197,7 +197,8 @@ impl PayloadFile {
     const END: u8 = 255;
 
     fn new(file: File) -> PayloadFile {
-        let (out, digest) = (BufWriter::new(file), Digest::new(CrcAlgorithm::Crc64Redis));
+        let out = BufWriter::new(file);
+        let digest = Digest::new(CrcAlgorithm::Crc64Redis);
         PayloadFile { out, digest, bytes: 0, database: None, version: VERSION }
     }
 
@@ -241,7 +242,8 @@ impl PayloadFile {
             version @ VERSION_VALKEY.. => format!("VALKEY{version:03}"),
             version => format!("REDIS{version:04}"),
         };
-        let (first, rest) = (dump::checksum(header.as_bytes()), self.digest.finalize());
+        let first = dump::checksum(header.as_bytes());
+        let rest = self.digest.finalize();
         let checksum = checksum_combine(CrcAlgorithm::Crc64Redis, first, rest, self.bytes);
         self.out.write_all(&checksum.to_le_bytes())?;
         let file = self.out.into_inner()?;

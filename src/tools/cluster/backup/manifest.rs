@@ -97,7 +97,8 @@ pub(super) struct ListedFile {
 pub(super) fn list(path: &Path) -> Result<Listing, ToolError> {
     let (ours, theirs) = (path.join(MANIFEST), path.join(REDIS_CLI_MANIFEST));
     let listing = if path.is_file() {
-        let (slots, stray_slots) = (Slot::all().collect(), SlotSet::empty());
+        let slots = Slot::all().collect();
+        let stray_slots = SlotSet::empty();
         let file = ListedFile { path: path.to_owned(), slots, stray_slots, entry: None };
         Listing { files: vec![file], keys: None, are_strays_checked: false }
     } else if ours.exists() || !path.is_dir() {
@@ -131,7 +132,8 @@ fn list_ours(directory: &Path, path: &Path) -> Result<Listing, ToolError> {
             None if keys.is_none() => Slot::all().collect(),
             None => SlotSet::empty(),
         };
-        let (path, slots) = (directory.join(&entry.file), parse(&entry.slots)?);
+        let path = directory.join(&entry.file);
+        let slots = parse(&entry.slots)?;
         Ok(ListedFile { path, slots, stray_slots, entry: Some(entry) })
     };
     let files = snapshots.into_iter().map(file).collect::<Result<_, ToolError>>()?;

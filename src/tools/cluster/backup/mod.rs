@@ -74,7 +74,8 @@ pub(super) fn backup(session: &Session, options: &BackupOptions) -> Result<(), T
     let unassigned = Slot::all().collect::<SlotSet>().without(&backup.saved);
     let manifest = Manifest::new(backup.snapshots);
     directory.commit(&manifest)?;
-    let (mut keys, mut warnings) = (manifest.keys.unwrap_or(0), unsaved_keys);
+    let mut keys = manifest.keys.unwrap_or(0);
+    let mut warnings = unsaved_keys;
     if !unassigned.is_empty() {
         let slots = ranges::show_short(&unassigned);
         warnings.push(format!("slots {slots} have no owner, so the backup does not cover them"));

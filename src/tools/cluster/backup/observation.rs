@@ -32,7 +32,8 @@ impl Observation {
     pub(super) fn before(session: &Session, node: &Address) -> Result<Observation, ToolError> {
         let mut link = session.link(node)?;
         let info = Info::section(&mut link, "all")?;
-        let (migrating, me) = (migrating_slots(&mut link)?, discovery::ask(&mut link)?.me);
+        let migrating = migrating_slots(&mut link)?;
+        let me = discovery::ask(&mut link)?.me;
         Ok(Observation { migrating, ..Observation::new(me, &info) })
     }
 
@@ -42,7 +43,8 @@ impl Observation {
     /// If the node does not answer.
     pub(super) fn after(session: &Session, node: &Address) -> Result<Observation, ToolError> {
         let mut link = session.link(node)?;
-        let (migrating, me) = (migrating_slots(&mut link)?, discovery::ask(&mut link)?.me);
+        let migrating = migrating_slots(&mut link)?;
+        let me = discovery::ask(&mut link)?.me;
         let info = Info::section(&mut link, "all")?;
         Ok(Observation { migrating, ..Observation::new(me, &info) })
     }

@@ -90,7 +90,8 @@ impl Plan {
             }
         }
         let mut plan = Plan::default();
-        let (owners, mut readable) = (topology.owners(), BTreeMap::new());
+        let owners = topology.owners();
+        let mut readable = BTreeMap::new();
         for slot in unsaved.iter() {
             let Some(owner) = owners[slot.index()] else {
                 plan.report(Obstacle::temporary(format!("no node claims slot {slot}")));
@@ -123,7 +124,8 @@ impl Plan {
 
 /// Checks that a primary answers, and that no replica is about to replace it.
 fn check_owner(topology: &Topology, owner: NodeId) -> Result<(), Obstacle> {
-    let (name, has_replica) = (topology.name(owner), topology.replicas(owner).next().is_some());
+    let name = topology.name(owner);
+    let has_replica = topology.replicas(owner).next().is_some();
     if let Some(silent) = topology.silent(owner) {
         let reason = format!("{name} has slots and does not answer: {}", silent.why);
         let limit = match (silent.refused, has_replica) {
@@ -157,7 +159,8 @@ fn holders(
     }
     match holders.target {
         Some(target) if !holders.bystanders.remove(&target) => {
-            let (owner, name) = (topology.name(owner), topology.name(target));
+            let owner = topology.name(owner);
+            let name = topology.name(target);
             let detail = format!("{owner} sends its keys to {name}, which is not importing it");
             let obstacle = Obstacle::broken_migration(slot, &detail);
             // The replica that replaces a failed target may take over the migration.

@@ -83,7 +83,8 @@ struct Scanner<'a, F> {
 impl<F: FnMut(u8, &[u8], KeyInfo<'_>)> Scanner<'_, F> {
     fn count(&mut self, database: u8, key: &[u8], unsupported: Option<&str>) {
         let slot = Slot::of(key);
-        let (is_in_slots, is_copy) = (self.slots.contains(slot), self.copied.contains(slot));
+        let is_in_slots = self.slots.contains(slot);
+        let is_copy = self.copied.contains(slot);
         self.scan.keys += 1;
         self.scan.outside += u64::from(!is_in_slots);
         (self.visit)(database, key, KeyInfo { is_in_slots, is_copy, unsupported });

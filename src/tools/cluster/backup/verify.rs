@@ -69,8 +69,10 @@ pub(in crate::tools::cluster) fn run(
     options: &Options,
 ) -> Result<(), ToolError> {
     let verified = verify(&options.path)?;
-    let (snapshots, keys) = (verified.files.len(), verified.databases.values().sum::<u64>());
-    let (unsupported, strays) = (verified.unsupported.len(), verified.strays.keys.len());
+    let snapshots = verified.files.len();
+    let keys = verified.databases.values().sum::<u64>();
+    let unsupported = verified.unsupported.len();
+    let strays = verified.strays.keys.len();
     if unsupported > 0 {
         let text = format!("{unsupported} keys have types that `restore` cannot write");
         session.show.say(show::warning(&text));

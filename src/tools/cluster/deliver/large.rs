@@ -107,7 +107,8 @@ impl<'a> LargeKey<'a> {
     }
 
     fn clear(&mut self) -> Result<(), ToolError> {
-        (self.commands, self.bytes) = (Vec::new(), 0);
+        self.commands = Vec::new();
+        self.bytes = 0;
         let names = [&self.partial, &self.finished];
         let replies = self.writer.router.run(&names, |name| Request::new("DEL", name, &[]))?;
         replies.into_iter().try_for_each(|reply| reply.map(drop))
@@ -151,7 +152,8 @@ impl<'a> LargeKey<'a> {
     /// Queues commands of [`CommandEncoder`], which bounds their elements but not their bytes.
     /// Returns false if one of them cannot be made to fit.
     fn push_encoded(&mut self, encoded: &[u8]) -> Result<bool, ToolError> {
-        let (mut decoder, mut input) = (ReplyDecoder::new(), BytesMut::from(encoded));
+        let mut decoder = ReplyDecoder::new();
+        let mut input = BytesMut::from(encoded);
         while let Ok(Some(command)) = decoder.decode(&mut input) {
             let args = command.items().unwrap_or_default().iter().filter_map(Value::text);
             for part in split_command(&args.collect::<Vec<_>>(), PIECE_BYTES) {
@@ -207,7 +209,8 @@ impl<'a> LargeKey<'a> {
     }
 
     fn has_value(&mut self) -> Result<bool, ToolError> {
-        let (dumped, now) = (self.on_finished("DUMP")?, unix_millis());
+        let dumped = self.on_finished("DUMP")?;
+        let now = unix_millis();
         let is_equal = |dumped| payload::are_equal(dumped, self.payload, now, &self.writer.limits);
         Ok(dumped.text().is_some_and(is_equal))
     }
@@ -228,8 +231,11 @@ impl<'a> LargeKey<'a> {
 
     /// Gives the temporary key its expiry and its real name in one step.
     fn rename(&mut self) -> Result<Outcome, ToolError> {
-        let (key, temporary, expiry) = (self.key, &self.finished[..], self.expiry);
-        let (replace, is_absolute) = (self.writer.replace, self.writer.absolute_expiry);
+        let key = self.key;
+        let temporary = &self.finished[..];
+        let expiry = self.expiry;
+        let replace = self.writer.replace;
+        let is_absolute = self.writer.absolute_expiry;
         let rename: &[u8] = if replace { b"RENAME" } else { b"RENAMENX" };
         let expire: &[u8] = if is_absolute { b"PEXPIREAT" } else { b"PEXPIRE" };
         let reply = self.writer.router.call(|| {
@@ -275,7 +281,8 @@ fn split_command<'a>(args: &[&'a [u8]], limit: usize) -> Vec<Vec<&'a [u8]>> {
         [b"HMSET" | b"ZADD", _, elements @ ..] => (&args[..2], elements, 2),
         _ => return vec![args.to_vec()],
     };
-    let (mut parts, mut bytes) = (Vec::<Vec<&[u8]>>::new(), 0);
+    let mut parts = Vec::<Vec<&[u8]>>::new();
+    let mut bytes = 0;
     for element in elements.chunks(width) {
         let size: usize = element.iter().map(|arg| arg.len()).sum();
         match parts.last_mut() {

@@ -152,12 +152,14 @@ impl KeyWriter {
         self.batch_bytes = 0;
         let writes = std::mem::take(&mut self.batch).into_values();
         let (small, large): (Vec<_>, Vec<_>) = writes.partition(|it| self.fits(it.size()));
-        let (replace, absolute_expiry) = (self.replace, self.absolute_expiry);
+        let replace = self.replace;
+        let absolute_expiry = self.absolute_expiry;
         let disruptions = self.router.disruptions();
         let replies = self.router.run(&small, |it| it.request(replace, absolute_expiry))?;
         let outcomes = replies.into_iter().map(outcome_of).map(Some);
         let unsent = large.into_iter().map(|write| (write, None));
-        let (mut existing, mut failure) = (Vec::new(), None);
+        let mut existing = Vec::new();
+        let mut failure = None;
         for (mut write, outcome) in small.into_iter().zip(outcomes).chain(unsent) {
             // After a failure, only the replies that have already arrived are counted.
             let outcome = match failure {
@@ -216,7 +218,8 @@ impl KeyWriter {
             }
             if let Some(new) = payload::convert(old, dialect, &self.limits).filter(|new| new != old)
             {
-                (write.payload, self.dialect) = (Some(new), Some(dialect));
+                write.payload = Some(new);
+                self.dialect = Some(dialect);
                 outcome = self.write_one(write);
             }
         }
@@ -242,7 +245,8 @@ impl KeyWriter {
             let commands = [b"DUMP", b"PTTL"].map(|name| encode_command(&[&name[..], key]));
             Request::transaction("DUMP", Slot::of(key), &commands)
         })?;
-        let (now, mut equal) = (unix_millis(), 0);
+        let now = unix_millis();
+        let mut equal = 0;
         for (write, reply) in writes.into_iter().zip(replies) {
             let reply = reply?;
             let Some([dumped, ttl]) = reply.items() else { continue };
@@ -300,6 +304,7 @@ fn refused(key: &[u8], error: ToolError) -> ToolError {
         error if is_unknown_format(error) => " (that server version cannot hold this value)",
         _ => "",
     };
-    let (key, error) = (show::escaped(key), with_causes(&error));
+    let key = show::escaped(key);
+    let error = with_causes(&error);
     ToolError::Failed(format!("could not write the key {key}: {error}{cause}"))
 }

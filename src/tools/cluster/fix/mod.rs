@@ -215,7 +215,8 @@ fn question(lost_slots: usize, promotions: &[Promotion<'_>]) -> String {
 fn give_up(topology: &mut Topology) -> Result<(Vec<Member>, usize), ToolError> {
     let is_there = |silent: &&Silent| silent.refused || topology.is_reached(silent.seen.id);
     if let Some(silent) = topology.silent.iter().find(is_there) {
-        let (address, why) = (silent.seen.name(), &silent.why);
+        let address = silent.seen.name();
+        let why = &silent.why;
         let what = format!("{address} is not lost, it runs or its peers reach it: {why}");
         return Err(ToolError::Unhealthy(what));
     }

@@ -52,7 +52,8 @@ pub(super) fn force_leaders(
     topology: &Topology,
     is_dry_run: bool,
 ) -> Result<Vec<Line>, ToolError> {
-    let (mut leaders, mut lines) = (Vec::new(), Vec::new());
+    let mut leaders = Vec::new();
+    let mut lines = Vec::new();
     for primary in topology.primaries() {
         let Some(leader) = forced_leader(session, topology, primary) else { continue };
         let what = "leads its shard WITHOUT a quorum (GIVE-UP-DATA)".to_owned();

@@ -53,7 +53,8 @@ pub(super) fn find(session: &Session, topology: &Topology, succeeded: &[Member])
             || claimant(topology, source, slots).is_some_and(is_unseen)
     };
     let undecided = |source: &Member| {
-        let (mut transfers, until) = (released(source), Instant::now() + DECISION_TIMEOUT);
+        let mut transfers = released(source);
+        let until = Instant::now() + DECISION_TIMEOUT;
         while !transfers.is_empty() && Instant::now() < until {
             std::thread::sleep(Duration::from_millis(100));
             let later = released(source);

@@ -124,7 +124,8 @@ fn by_product<'a>(nodes: &[Subject<'a>]) -> Vec<Vec<Subject<'a>>> {
 fn settings(nodes: &[Subject<'_>], found: &mut Vec<Finding>) {
     let all = probed(nodes, |status| &status.settings);
     found.extend(not_checked("settings", &all));
-    let (together, apart) = (vec![nodes.to_vec()], by_product(nodes));
+    let together = vec![nodes.to_vec()];
+    let apart = by_product(nodes);
     let has_databases = nodes.iter().any(|(_, status)| status.setting(SINGLE_SHARD) == Some("yes"));
     for name in names(&all).into_iter().filter(|name| *name != "databases" || has_databases) {
         let is_in = |parts: &[&str]| parts.iter().any(|part| name.contains(part));

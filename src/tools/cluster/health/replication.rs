@@ -27,8 +27,10 @@ pub(super) fn examine(
     is_down_explained: bool,
 ) -> Vec<Finding> {
     let cluster = Cluster { topology, statuses };
-    let (mut found, mut down) = (Vec::new(), Vec::new());
-    let (mut without_info, mut without_migrations) = (Vec::new(), Vec::new());
+    let mut found = Vec::new();
+    let mut down = Vec::new();
+    let mut without_info = Vec::new();
+    let mut without_migrations = Vec::new();
     for me in topology.nodes.iter().map(|node| &node.me) {
         let Some(status) = statuses.get(&me.id) else { continue };
         without_migrations.extend(status.migrations.as_ref().err().map(|why| (me.name(), why)));
@@ -142,7 +144,9 @@ impl Cluster<'_> {
             return Some(finding);
         }
         let behind = self.info(primary)?.offset().checked_sub(info.offset()).filter(|n| *n > 0)?;
-        let (seconds, bytes, primary) = (GRACE.as_secs(), show::bytes(behind), &primary.address);
+        let seconds = GRACE.as_secs();
+        let bytes = show::bytes(behind);
+        let primary = &primary.address;
         Some(Finding::warning(
             format!("replica {name} lags behind {primary} by more than {seconds} s ({bytes})"),
             "a failover now would lose writes: check the replica's load and the network",
@@ -275,7 +279,8 @@ impl Cluster<'_> {
     fn transfers(&self, me: &Member, info: &Info) -> Vec<Finding> {
         let name = &me.address;
         let released = |(target, slots): (NodeId, SlotSet)| {
-            let (slots, other) = (ranges::show_short(&slots), self.topology.name(target));
+            let slots = ranges::show_short(&slots);
+            let other = self.topology.name(target);
             let what = format!("slots {slots} of {name} are unavailable until {other} decides");
             let remedy = "if this lasts, restore the target's shard; if that is lost, `fix \
                           --give-up-lost` takes the slots back";
@@ -313,7 +318,8 @@ impl Cluster<'_> {
         for migration in status.migrations.iter().flatten() {
             let state = if migration.is_paused { "paused" } else { "running" };
             let target = migration.target.map(|id| format!(" to {}", self.topology.name(id)));
-            let (slots, target) = (&migration.slots, target.unwrap_or_default());
+            let slots = &migration.slots;
+            let target = target.unwrap_or_default();
             let what = format!("a migration of slots {slots} from {name}{target} is {state}");
             found.push(Finding::warning(what, "`migrations` shows, resumes or cancels it"));
         }
@@ -331,7 +337,8 @@ impl Cluster<'_> {
 /// sign alone is only a warning: nodes delete some keys in the background, and the failures may
 /// predate the last full sync.
 fn divergence(me: &Member, own: &Info, primary: &Info) -> Option<Finding> {
-    let (name, failed) = (&me.address, own.number("unexpected_error_replies"));
+    let name = &me.address;
+    let failed = own.number("unexpected_error_replies");
     let missing = match own.offset() == primary.offset() {
         true => primary.persistent_keys().saturating_sub(own.persistent_keys()),
         false => 0,

@@ -39,7 +39,8 @@ pub(in crate::tools::cluster) fn find(
         }
         Ok::<_, String>(counts)
     });
-    let (mut found, mut failures) = (Vec::new(), Vec::new());
+    let mut found = Vec::new();
+    let mut failures = Vec::new();
     for (primary, result) in primaries.iter().zip(&results) {
         match result {
             Ok(counts) if counts.is_empty() => {}

@@ -200,7 +200,8 @@ fn differences_are_warnings_that_show_no_secret() {
 /// The findings about zones. Each word of `layout` is a shard, and each letter is the zone of one
 /// node, with the primary first. A node with `-` has no zone.
 fn zone_findings(layout: &str, acks: &str) -> Vec<String> {
-    let (mut nodes, mut statuses) = (Vec::new(), Statuses::new());
+    let mut nodes = Vec::new();
+    let mut statuses = Statuses::new();
     for (slot, shard) in layout.split(' ').enumerate() {
         let primary = nodes.len() + 1;
         for (number, zone) in (primary..).zip(shard.chars()) {
@@ -215,7 +216,9 @@ fn zone_findings(layout: &str, acks: &str) -> Vec<String> {
                 ("cluster-shard-failover", "yes"),
                 ("min-replicas-to-ack", acks),
             ]);
-            let (users, functions, migrations) = (named(&[]), named(&[]), Ok(Vec::new()));
+            let users = named(&[]);
+            let functions = named(&[]);
+            let migrations = Ok(Vec::new());
             let status = Status { info: info(""), settings, users, functions, migrations };
             statuses.insert(me.id, status);
             nodes.push(Node { me, others: Vec::new() });

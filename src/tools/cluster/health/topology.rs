@@ -86,7 +86,8 @@ fn silent(topology: &Topology, statuses: &Statuses, found: &mut Vec<Finding>) {
                  --give-up-lost`"
             }
         };
-        let (address, why) = (seen.name(), &silent.why);
+        let address = seen.name();
+        let why = &silent.why;
         let what = match silent.refused {
             true => format!("{address}{owns} {why}"),
             false => format!("{address}{owns} does not answer: {why}"),
@@ -116,7 +117,9 @@ fn several_owners(topology: &Topology, found: &mut Vec<Finding>) {
         for other in &primaries[index + 1..] {
             let both = one.slots.intersection(&other.slots);
             if !both.is_empty() {
-                let (one, other, slots) = (&one.address, &other.address, ranges::show_short(&both));
+                let one = &one.address;
+                let other = &other.address;
+                let slots = ranges::show_short(&both);
                 let what = format!("{one} and {other} both own the slots {slots}");
                 found.push(Finding::blocker(
                     what,

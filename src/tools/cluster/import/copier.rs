@@ -216,7 +216,8 @@ impl<'a> Copier<'a> {
                 true => keys.iter().map(|_| Reading::absent()).collect(),
                 false => values::read(&mut self.target, &keys, &self.limits)?,
             };
-            let (now, mut writes) = (unix_millis(), Vec::new());
+            let now = unix_millis();
+            let mut writes = Vec::new();
             for ((key, source), target) in open.into_iter().zip(targets) {
                 match self.merge_state.decide(key, &source.fingerprint, &target.fingerprint, now) {
                     Decision::Write => writes.push(Write { key, source, target }),
@@ -258,7 +259,8 @@ impl<'a> Copier<'a> {
         let (writes, mut special): (Vec<&Write>, Vec<&Write>) = all.iter().partition(fits);
         let requests: Vec<Request> = writes.iter().map(|write| self.request(write)).collect();
         self.sent += all.len() as u64;
-        let (mut done, mut again) = (Vec::new(), Vec::new());
+        let mut done = Vec::new();
+        let mut again = Vec::new();
         for (write, result) in writes.into_iter().zip(self.target.write(&requests)?) {
             match result {
                 Ok(Value::Int(0)) => again.push(write),

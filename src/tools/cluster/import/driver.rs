@@ -154,7 +154,8 @@ impl<'a> ImportDriver<'a> {
         &mut self,
         mut step: impl FnMut(&mut Self) -> Result<T, ToolError>,
     ) -> Result<T, ToolError> {
-        let (mut failing_since, mut is_reported) = (None::<Instant>, false);
+        let mut failing_since = None::<Instant>;
+        let mut is_reported = false;
         loop {
             self.stop_if_interrupted()?;
             let started = Instant::now();
@@ -173,11 +174,13 @@ impl<'a> ImportDriver<'a> {
             };
             let outage = failing_since.get_or_insert_with(Instant::now).elapsed();
             if outage > OUTAGE_LIMIT {
-                let (seconds, cause) = (OUTAGE_LIMIT.as_secs(), with_causes(&error));
+                let seconds = OUTAGE_LIMIT.as_secs();
+                let cause = with_causes(&error);
                 return Err(ToolError::Failed(format!("after retrying for {seconds} s, {cause}")));
             }
             if outage.max(started.elapsed()) > OUTAGE_NOTICE {
-                let (seconds, cause) = (OUTAGE_LIMIT.as_secs(), with_causes(&error));
+                let seconds = OUTAGE_LIMIT.as_secs();
+                let cause = with_causes(&error);
                 if !self.has_claimed_sync && !is_reported {
                     self.show.say(show::warning(&format!("retrying for {seconds} s: {cause}")));
                 }
@@ -298,7 +301,8 @@ impl<'a> ImportDriver<'a> {
     /// Those of a source primary's keys whose slots belong to another primary. Fails if a slot has
     /// no owner, because waiting would not help.
     fn foreign_keys(&self, node: &Primary, keys: &[Vec<u8>]) -> Result<Vec<Vec<u8>>, ToolError> {
-        let (primaries, mut foreign) = (&self.copier.source.primaries, Vec::new());
+        let primaries = &self.copier.source.primaries;
+        let mut foreign = Vec::new();
         for key in keys {
             match primaries.owner(Slot::of(key)) {
                 Some(owner) if owner.id == node.id => {}
@@ -320,7 +324,8 @@ impl<'a> ImportDriver<'a> {
     /// not.
     fn record_if_misplaced(&mut self, node: &Primary, key: &[u8]) {
         const COUNT: usize = 1000;
-        let (copier, slot) = (&mut self.copier, Slot::of(key));
+        let copier = &mut self.copier;
+        let slot = Slot::of(key);
         let is_found = copier.merge_state.is_from_source(key) || copier.skipped.contains_key(key);
         if !copier.is_verifying || is_found || self.misplaced.is_full() {
             return;
@@ -341,7 +346,8 @@ impl<'a> ImportDriver<'a> {
         let loss =
             self.health.possible_loss.as_ref().filter(|_| self.copier.merge_state.has_differed);
         let Some(loss) = loss else { return Ok(()) };
-        let (copier, origins) = (&self.copier, [Origin::Conflict, Origin::Changed]);
+        let copier = &self.copier;
+        let origins = [Origin::Conflict, Origin::Changed];
         match origins.iter().map(|it| copier.merge_state.count(*it, unix_millis())).sum::<u64>() {
             0 => Ok(()),
             keys => Err(ToolError::Failed(format!(

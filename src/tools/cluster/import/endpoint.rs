@@ -38,7 +38,8 @@ impl Endpoint {
         links.select(database);
         let before = unix_millis().0;
         let first_info = links.with(entry, read_info)?;
-        let (after, theirs) = (unix_millis().0, first_info.number("server_time_usec") / 1000);
+        let after = unix_millis().0;
+        let theirs = first_info.number("server_time_usec") / 1000;
         let nearest = theirs.max(before).min(after);
         let is_off = theirs != 0 && theirs.abs_diff(nearest) > CLOCK_TOLERANCE_MILLIS;
         let mut endpoint = Endpoint {
@@ -98,7 +99,8 @@ impl Endpoint {
     /// from the start is the user's choice, and is read as long as its own link is up.
     fn read_standalone(&mut self) -> Result<Primaries, ToolError> {
         let links = self.router.links();
-        let (mut address, mut info) = (self.entry.clone(), links.with(&self.entry, read_info)?);
+        let mut address = self.entry.clone();
+        let mut info = links.with(&self.entry, read_info)?;
         if info.is_replica() && !self.first_info.is_replica() {
             let port = info.text("master_port").parse().unwrap_or(0);
             address = Address::new(info.text("master_host"), port);
@@ -128,7 +130,8 @@ impl Endpoint {
             let next = Some(next.text()?.to_vec()).filter(|next| next != b"0");
             Some(Page { keys: keys.collect::<Option<_>>()?, next })
         };
-        let (node, command) = (primary.address.clone(), "SCAN".to_owned());
+        let node = primary.address.clone();
+        let command = "SCAN".to_owned();
         page().ok_or(ToolError::Strange { node, command })
     }
 

@@ -116,7 +116,9 @@ fn string_digest(text: &[u8]) -> u64 {
 }
 
 fn hash_digest(hash: &Hash, fields: &mut Option<Box<ExpiringFields>>) -> u64 {
-    let (mut sum, mut are_all, mut sorted) = (0_u64, true, Vec::new());
+    let mut sum = 0_u64;
+    let mut are_all = true;
+    let mut sorted = Vec::new();
     let has_expiring = hash.expiring().next().is_some();
     for (field, value) in hash.iter() {
         let digest = mix_value(mix_value(0, field), value);
@@ -147,7 +149,8 @@ fn stream_digest(stream: &Stream) -> u64 {
         digest = mix_numbers(mix(digest, name), &[delivered.ms, delivered.seq]);
         digest = group.consumers().fold(digest, |digest, consumer| mix(digest, consumer.name()));
         for pending in group.pending_in(StreamId::MIN..=StreamId::MAX) {
-            let (id, delivery) = (pending.id, pending.delivery);
+            let id = pending.id;
+            let delivery = pending.delivery;
             let numbers = [id.ms, id.seq, delivery.at.0, delivery.count];
             digest = mix_numbers(mix(digest, pending.consumer.unwrap_or_default()), &numbers);
         }

@@ -72,7 +72,8 @@ pub(super) fn without_cut_over(driver: &mut ImportDriver<'_>) -> Result<Ending, 
         }
         attempts += 1;
     }
-    let (started, before) = (Instant::now(), driver.source_writes());
+    let started = Instant::now();
+    let before = driver.source_writes();
     let must_wait =
         |it: &ImportDriver<'_>| it.change_source != ChangeSource::None && !is_quiet(it, QUIET);
     while must_wait(driver) && driver.caught_up_to < started + QUIET_LIMIT {
@@ -167,8 +168,8 @@ fn wait_until_fenced_or_quiet(driver: &mut ImportDriver<'_>) -> Result<(), ToolE
 
 /// Waits until a failover of the target would lose no imported key; returns false on a timeout.
 fn wait_for_replicas(driver: &mut ImportDriver<'_>) -> Result<bool, ToolError> {
-    let (mut started, mut checkpoint) =
-        (Instant::now(), Checkpoint::of(&driver.copier.target.primaries));
+    let mut started = Instant::now();
+    let mut checkpoint = Checkpoint::of(&driver.copier.target.primaries);
     while !checkpoint.is_replicated(&driver.copier.target.primaries) {
         if started.elapsed() > REPLICA_LIMIT {
             return Ok(false);
@@ -177,8 +178,8 @@ fn wait_for_replicas(driver: &mut ImportDriver<'_>) -> Result<bool, ToolError> {
         driver.retry(ImportDriver::check)?;
         if !driver.stale.is_empty() {
             driver.catch_up()?;
-            (started, checkpoint) =
-                (Instant::now(), Checkpoint::of(&driver.copier.target.primaries));
+            started = Instant::now();
+            checkpoint = Checkpoint::of(&driver.copier.target.primaries);
         }
     }
     Ok(true)

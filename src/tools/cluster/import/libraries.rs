@@ -123,6 +123,7 @@ fn list(links: &mut Links, node: &Address) -> Result<Libraries, ToolError> {
     };
     let owned = |(name, code): (&[u8], &[u8])| (name.to_vec(), code.to_vec());
     let libraries = reply::libraries(&reply).map(|all| all.into_iter().map(owned).collect());
-    let (node, command) = (node.clone(), "FUNCTION LIST".to_owned());
+    let node = node.clone();
+    let command = "FUNCTION LIST".to_owned();
     libraries.ok_or(ToolError::Strange { node, command })
 }

@@ -89,7 +89,8 @@ pub(super) struct Changes {
 
 impl Primaries {
     pub(super) fn standalone(address: Address, info: Info) -> Primaries {
-        let (id, slots) = (address.to_string(), Slot::all().collect());
+        let id = address.to_string();
+        let slots = Slot::all().collect();
         let primary = Primary { id, address, slots, replicas: Vec::new(), info, written_offset: 0 };
         Primaries { all: vec![primary], known: BTreeSet::new() }
     }
@@ -97,7 +98,8 @@ impl Primaries {
     /// # Errors
     /// As [`discovery::fetch_primaries`].
     pub(super) fn of_cluster(entry: &Address, links: &mut Links) -> Result<Primaries, ToolError> {
-        let (mut infos, mut read) = (BTreeMap::new(), Primaries::default());
+        let mut infos = BTreeMap::new();
+        let mut read = Primaries::default();
         let topology = discovery::fetch_primaries(entry, |address| {
             let (node, info) =
                 links.with(address, |it| Ok((discovery::ask(it)?, read_info(it)?)))?;
@@ -109,7 +111,9 @@ impl Primaries {
             if let Some(info) = infos.remove(&me.id).filter(|_| me.is_primary()) {
                 let replicas = others.iter().filter(|it| it.primary == Some(me.id));
                 let replicas = replicas.map(|it| it.id.to_string()).collect();
-                let (id, address, slots) = (me.id.to_string(), me.address, me.slots);
+                let id = me.id.to_string();
+                let address = me.address;
+                let slots = me.slots;
                 read.all.push(Primary { id, address, slots, replicas, info, written_offset: 0 });
             }
         }

@@ -72,7 +72,9 @@ pub(super) fn start(address: &Address, login: &Login) -> Result<(Listener, Snaps
     let (id, offset) =
         position.ok_or_else(|| stream.refusal(&psync, line.trim_start_matches('-').as_bytes()))?;
     let replication_id = has_version.then_some(id);
-    let (login, parser, batch) = (login.clone(), Parser::new(), Batch::new());
+    let login = login.clone();
+    let parser = Parser::new();
+    let batch = Batch::new();
     let mut replica =
         Replica { stream, control: None, login, replication_id, offset, parser, batch };
     let (sender, parts) = mpsc::sync_channel(BUFFERED_PARTS);

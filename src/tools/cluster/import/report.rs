@@ -46,7 +46,8 @@ struct Imported {
 
 impl Imported {
     fn new(driver: &ImportDriver<'_>, ending: &Ending) -> Imported {
-        let (copier, now) = (&driver.copier, unix_millis());
+        let copier = &driver.copier;
+        let now = unix_millis();
         let mut other_databases = copier.source.primaries.databases();
         other_databases.remove(&copier.source.database());
         let libraries = driver.libraries.conflicts.iter();
@@ -84,7 +85,8 @@ pub(super) fn finished(
     ending: &Ending,
     expects_writers: bool,
 ) -> Result<(), ToolError> {
-    let (mut result, show) = (Imported::new(driver, ending), driver.show);
+    let mut result = Imported::new(driver, ending);
+    let show = driver.show;
     let warn = |text: String| show.say(show::warning(&text));
     warnings(driver, ending).into_iter().for_each(warn);
     if let Some(problem) = problem(driver, expects_writers) {
@@ -120,7 +122,8 @@ pub(super) fn finished(
 
 /// Warnings about keys that the import has left out, or whose values it cannot guarantee.
 fn warnings(driver: &ImportDriver<'_>, ending: &Ending) -> Vec<String> {
-    let (copier, mut warnings) = (&driver.copier, Vec::new());
+    let copier = &driver.copier;
+    let mut warnings = Vec::new();
     for (key, kind) in &copier.skipped {
         let kind = show::escaped(kind.as_bytes());
         warnings.push(format!("skipped key {} of type {kind}", quoted(key)));

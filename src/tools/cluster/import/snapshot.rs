@@ -36,7 +36,8 @@ fn copy_one(
 ) -> Result<(), ToolError> {
     let (listener, bytes) =
         replica::start(&primary.address, driver.copier.source.router.links().login())?;
-    let (keys, readings) = (Vec::new(), Vec::new());
+    let keys = Vec::new();
+    let readings = Vec::new();
     let mut sink = Batcher { driver, primary, bar, keys, readings, bytes: 0, failure: None };
     let read = snapshot::read(bytes, format!("the snapshot of {}", primary.address), &mut sink);
     // Prefer the sink's or the listener's error to the "truncated snapshot" error that it causes.

@@ -36,7 +36,8 @@ pub(super) struct TargetHealth {
 
 impl TargetHealth {
     pub(super) fn new(primaries: &Primaries) -> TargetHealth {
-        let (checkpoint, up_to_date) = (Checkpoint::of(primaries), node_ids(primaries));
+        let checkpoint = Checkpoint::of(primaries);
+        let up_to_date = node_ids(primaries);
         TargetHealth { checkpoint, up_to_date, possible_loss: None, has_evicted: false }
     }
 
@@ -77,7 +78,8 @@ impl TargetHealth {
         }
         if self.checkpoint.is_replicated(now) {
             merge_state.checkpoint();
-            (self.checkpoint, self.up_to_date) = (Checkpoint::of(now), node_ids(now));
+            self.checkpoint = Checkpoint::of(now);
+            self.up_to_date = node_ids(now);
         }
         changes.has_flushed.then_some("the cluster was flushed")
     }

@@ -57,11 +57,14 @@ pub(super) fn sizes(side: &mut Endpoint, keys: &[Vec<u8>]) -> Result<Vec<u64>, T
 
 /// Splits keys into batches of at most [`BATCH_BYTES`], or of one key.
 pub(super) fn batches<'k>(keys: &'k [Vec<u8>], sizes: &[u64]) -> Vec<&'k [Vec<u8>]> {
-    let (mut batches, mut start, mut bytes) = (Vec::new(), 0, 0_u64);
+    let mut batches = Vec::new();
+    let mut start = 0;
+    let mut bytes = 0_u64;
     for (index, size) in sizes.iter().enumerate() {
         if index > start && bytes.saturating_add(*size) > BATCH_BYTES {
             batches.push(&keys[start..index]);
-            (start, bytes) = (index, 0);
+            start = index;
+            bytes = 0;
         }
         bytes = bytes.saturating_add(*size);
     }

@@ -46,7 +46,8 @@ impl KeyMover<'_> {
     /// # Errors
     /// If a node refuses or does not answer.
     pub(super) fn move_slots(&mut self, from: &Member, ends: &Endpoints) -> Result<(), ToolError> {
-        let (to, slots) = (&ends.to, &ends.slots);
+        let to = &ends.to;
+        let slots = &ends.slots;
         // The target may have become the owner just before an earlier run was stopped.
         let is_owner = ["ERR I'm already the owner"];
         self.send(&to.address, &setslot(slots, "IMPORTING", from.id), &is_owner)?;
@@ -121,7 +122,8 @@ impl KeyMover<'_> {
             left = found.iter().map(|(slot, _)| *slot).collect();
             // Fail here if the target lacks the database: MIGRATE would put the keys into another.
             self.links.to(route.to)?.select(route.database)?;
-            let (mut sent, started) = (0, Instant::now());
+            let mut sent = 0;
+            let started = Instant::now();
             let mut batches = Vec::new();
             for (_, mut keys) in found {
                 keys.truncate(self.pace.keys() - sent);
@@ -143,7 +145,8 @@ impl KeyMover<'_> {
     ) -> Result<Vec<(Slot, Keys)>, ToolError> {
         let mut commands =
             route.migrating_to.map_or(Vec::new(), |to| setslot(slots, "MIGRATING", to));
-        let (skipped, count) = (commands.len(), self.pace.keys());
+        let skipped = commands.len();
+        let count = self.pace.keys();
         let list = |slot: &Slot| split_args(&format!("CLUSTER GETKEYSINSLOT {slot} {count}"));
         commands.extend(slots.iter().map(list));
         let replies = self.links.to(route.from)?.ask_all(&commands)?;
@@ -180,7 +183,8 @@ impl KeyMover<'_> {
     }
 
     fn migrate(&self, route: Route<'_>, port: u16, keys: &[Vec<u8>], replace: bool) -> Argv {
-        let (port, database) = (port.to_string(), route.database.to_string());
+        let port = port.to_string();
+        let database = route.database.to_string();
         let timeout = self.options.timeout_ms.to_string();
         let mut command = vec!["MIGRATE", &route.to.host, &port, "", &database, &timeout];
         if replace {

@@ -34,7 +34,8 @@ pub(super) fn forbid_promotion(
         for node in topology.replicas(source.id).chain([source]) {
             if !has_guarantee(node) {
                 forbid(session, node).map_err(|error| {
-                    let (address, name) = (&node.address, NO_FAILOVER);
+                    let address = &node.address;
+                    let name = NO_FAILOVER;
                     error.after(format!("no slot was moved: {address} needs {name} yes"))
                 })?;
             }

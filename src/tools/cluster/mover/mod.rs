@@ -158,8 +158,8 @@ pub(super) fn bring_home(
     slots: &SlotSet,
     options: &MoveOptions,
 ) -> Result<(), ToolError> {
-    let (mut links, mut pace) =
-        (session.links_for(options.timeout_ms), Pace::new(options.pipeline));
+    let mut links = session.links_for(options.timeout_ms);
+    let mut pace = Pace::new(options.pipeline);
     let all = Progress::new(session.show, "moving stray keys", slots.len());
     for slot in slots.iter() {
         let progress = all.step(1, databases::count_keys(links.to(from)?, &[slot])?[0]);
@@ -269,7 +269,8 @@ impl Work<'_> {
         pace: &mut Pace,
         progress: &StepProgress<'_>,
     ) -> Result<(), ToolError> {
-        let (mut failing_since, mut restarts) = (None, 0);
+        let mut failing_since = None;
+        let mut restarts = 0;
         loop {
             let keys_before = progress.keys_done();
             let error = match self.attempt(step, links, pace, progress) {
@@ -297,7 +298,8 @@ impl Work<'_> {
             if failing_since.is_some_and(|since| since.elapsed() > RETRY_LIMIT) {
                 let slots = ranges::show_short(&step.slots.iter().copied().collect());
                 let what = format!("the nodes to recover or fail over, to move slots {slots}");
-                let (seconds, reason) = (RETRY_LIMIT.as_secs(), with_causes(&error));
+                let seconds = RETRY_LIMIT.as_secs();
+                let reason = with_causes(&error);
                 return Err(ToolError::Stalled { what, seconds, reason });
             }
             std::thread::sleep(RETRY_INTERVAL * if had_begun { 1 << restarts } else { 1 });

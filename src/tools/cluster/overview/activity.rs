@@ -73,7 +73,9 @@ pub(super) fn migrations(subjects: &[Subject<'_>], now: u64) -> Section<Migratio
             }
         }
         all.extend(by_target.into_iter().map(|(target, slots)| {
-            let (from, to, ranges) = (source.name(), name(&target), ranges_of(&slots));
+            let from = source.name();
+            let to = name(&target);
+            let ranges = ranges_of(&slots);
             let state = "key by key".to_owned();
             (None, Migration { from, to, ranges, is_running: true, state, ..Migration::default() })
         }));
@@ -91,7 +93,8 @@ pub(super) fn migrations(subjects: &[Subject<'_>], now: u64) -> Section<Migratio
 /// An outgoing migration in the form of Valkey or of Redis 8.4, with the time of its end. `to` is
 /// the target's ID.
 fn atomic_migration(job: &Job) -> (Option<u64>, Migration) {
-    let (state, is_running) = (job.text("state"), !job.is_over());
+    let state = job.text("state");
+    let is_running = !job.is_over();
     let updated = job.number("last_update_time").map(|seconds| seconds.saturating_mul(1000));
     let end = (!is_running).then(|| updated.or_else(|| job.number("end_time")).unwrap_or(0));
     let progress = |name| job.number(name).filter(|_| is_running);

@@ -194,7 +194,8 @@ impl Collector {
         let excused = self.peers.values().find(|probe| is_excused(probe));
         let mut notices = self.notices();
         notices.extend(excused.and_then(|probe| {
-            let (node, why) = (&probe.address, &probe.failure.as_ref()?.why);
+            let node = &probe.address;
+            let why = &probe.failure.as_ref()?.why;
             Some(printable(&format!(
                 "Nodes without a TLS connection have no numbers ({node}: {why})"
             )))

@@ -72,13 +72,15 @@ impl Inspector {
     fn examine(&mut self, topology: &Topology, subjects: &[Subject<'_>]) {
         match self.inspection.as_ref().map(Receiver::try_recv) {
             Some(Ok((statuses, stranded))) => {
-                (self.statuses, self.inspection) = (statuses, None);
+                self.statuses = statuses;
+                self.inspection = None;
                 self.stranded = stranded.unwrap_or_else(|| std::mem::take(&mut self.stranded));
             }
             Some(Err(TryRecvError::Disconnected)) => self.inspection = None,
             Some(Err(TryRecvError::Empty)) | None => {}
         }
-        let (mut earlier, mut current) = (self.earlier.take(), BTreeMap::new());
+        let mut earlier = self.earlier.take();
+        let mut current = BTreeMap::new();
         let mut statuses = Statuses::new();
         for readings in subjects.iter().filter_map(|subject| subject.readings()) {
             let Some(me) = &readings.me else { continue };
@@ -134,7 +136,8 @@ impl Inspector {
         topology
             .nodes
             .retain_mut(|node| dialled(node.me.id).map(|it| node.me.address = it).is_some());
-        let (login, (done, result)) = (login.clone(), mpsc::channel());
+        let login = login.clone();
+        let (done, result) = mpsc::channel();
         let thread = std::thread::Builder::new().name("overview-check".to_owned());
         let started = thread.spawn(move || {
             let fetch = |node: &Node| (node.me.id, Status::fetch(&node.me.address, &login));

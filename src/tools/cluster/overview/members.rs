@@ -137,7 +137,8 @@ pub(super) fn of_standalone(
 pub(super) fn of_sentinel(entry: Listed, info: &Info, readings: &Readings) -> Vec<Listed> {
     let now = entry.listed_at;
     let primary = |line: &str| {
-        let (name, status) = (property(line, "name")?, property(line, "status")?);
+        let name = property(line, "name")?;
+        let status = property(line, "status")?;
         let findings = readings.groups.get(name).into_iter().flat_map(|it| it.values().flatten());
         Some(Listed {
             findings: findings.cloned().collect(),

@@ -92,7 +92,8 @@ impl Probe {
         if !matches!(self.state, State::Closed { retry_at } if retry_at <= Some(since)) {
             return false;
         }
-        let (address, login) = (self.address.clone(), login.clone());
+        let address = self.address.clone();
+        let login = login.clone();
         let is_tls = login.tls.is_some();
         let (done, result) = mpsc::channel();
         let thread = std::thread::Builder::new().name("overview-dial".to_owned());
@@ -107,7 +108,8 @@ impl Probe {
     /// Waits until `deadline` only for an attempt of this round.
     pub(super) fn finish_dial(&mut self, round: Instant, deadline: Instant) -> bool {
         let State::Dialing { since, result, .. } = &self.state else { return false };
-        let (sent_at, until) = (*since, if *since < round { round } else { deadline });
+        let sent_at = *since;
+        let until = if *since < round { round } else { deadline };
         match result.recv_timeout(until.saturating_duration_since(Instant::now())) {
             Ok(Ok((link, hello))) => {
                 let exchange = Exchange { sent_at, own_bytes_in: 0, own_bytes_out: 0 };
@@ -200,7 +202,8 @@ impl Connection {
     }
 
     fn ask(&mut self, readings: &mut Readings, round: Instant) -> Result<bool, ToolError> {
-        let (now, mut bytes) = (Instant::now(), Vec::new());
+        let now = Instant::now();
+        let mut bytes = Vec::new();
         let slots = readings.me.as_ref().map(|me| me.slots.clone()).unwrap_or_default();
         let mode = readings.mode().unwrap_or_default();
         for query in Query::ALL {
@@ -222,7 +225,8 @@ impl Connection {
             return Ok(false);
         }
         // When the node runs INFO, it has read and answered all earlier pipelines.
-        let (own_bytes_in, own_bytes_out) = (self.bytes_sent, self.bytes_received);
+        let own_bytes_in = self.bytes_sent;
+        let own_bytes_out = self.bytes_received;
         self.exchange = Exchange { sent_at: now, own_bytes_in, own_bytes_out };
         self.send(&bytes).map(|()| true)
     }

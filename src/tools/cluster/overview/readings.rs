@@ -92,7 +92,9 @@ impl Readings {
     pub(super) fn forget(&mut self, query: Query) {
         self.replies.remove(&query);
         if query == Query::SlotStats {
-            (self.slots, self.slots_read_at, self.surpluses) = (Vec::new(), None, 0);
+            self.slots = Vec::new();
+            self.slots_read_at = None;
+            self.surpluses = 0;
         }
     }
 
@@ -159,7 +161,9 @@ impl Readings {
 
     fn read_info(&mut self, reply: Option<&Value>, exchange: Exchange) {
         let Some(reply) = reply else {
-            (self.info, self.counters, self.rates) = (None, None, None);
+            self.info = None;
+            self.counters = None;
+            self.rates = None;
             return;
         };
         let info = Info::of([reply].into_iter().chain(self.reply(Query::ClusterInfo)));

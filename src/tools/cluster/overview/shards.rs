@@ -73,7 +73,8 @@ fn info(subject: Subject<'_>) -> Option<&Info> {
 }
 
 fn describe(subject: Subject<'_>, primary: Option<Subject<'_>>) -> Node {
-    let (own, listed) = (info(subject), subject.listed);
+    let own = info(subject);
+    let listed = subject.listed;
     let number = |name: &str| own.and_then(|info| info.text(name).parse::<u64>().ok());
     let rates = subject.readings().and_then(|readings| readings.rates);
     let (health, state, detail) = condition(subject, primary);

@@ -52,7 +52,8 @@ fn hit_estimate(nodes: &[(bool, &Readings)]) -> Option<HitEstimate> {
     let primaries = nodes.iter().filter(|node| !node.0).filter_map(|node| node.1.info.as_ref());
     let infos: Vec<_> = primaries.filter(|info| !info.text("hit_ratio").is_empty()).collect();
     let mean = |suffix: &str| {
-        let (mut sum, mut weights) = (0.0, 0.0);
+        let mut sum = 0.0;
+        let mut weights = 0.0;
         for info in &infos {
             let ratio = info.text(&format!("hit_ratio{suffix}")).parse::<f64>().ok();
             let weight =

@@ -239,7 +239,8 @@ fn gather<'a>(
     } else if let Some(name) = &options.replica_of {
         inputs.new_primary = Some(topology.find(name)?);
     } else {
-        let (mut shard, mut promoted) = (Vec::new(), Vec::new());
+        let mut shard = Vec::new();
+        let mut promoted = Vec::new();
         for primary in topology.primaries() {
             let mut link = session.link(&primary.address)?;
             let shards = link.query(&["CLUSTER", "SHARDS"]);
@@ -278,7 +279,9 @@ impl Replacement<'_> {
         new_node: &mut NewNode,
         topology: &Topology,
     ) -> Result<Topology, ToolError> {
-        let (old, new, primary) = (self.old, self.new, self.primary);
+        let old = self.old;
+        let new = self.new;
+        let primary = self.primary;
         let mut topology = topology.clone();
         // Leave an old node without slots out of the waits: its peers may have forgotten it.
         let is_leaving = old.slots.is_empty();
@@ -339,7 +342,9 @@ impl Replacement<'_> {
         topology: &Topology,
         may_restart: bool,
     ) -> Result<(), ToolError> {
-        let (old, new, primary) = (self.old, self.new, self.primary);
+        let old = self.old;
+        let new = self.new;
+        let primary = self.primary;
         let mut is_restarted = false;
         if topology.node(old.id).is_some() {
             membership::wait_for_member(operation, primary, new)?;

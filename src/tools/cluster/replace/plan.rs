@@ -124,7 +124,8 @@ fn replica_to_promote<'a>(
     old: &Member,
     inputs: &PlanInputs<'a>,
 ) -> Result<&'a Member, ToolError> {
-    let (name, count) = (old.name(), old.slots.len());
+    let name = old.name();
+    let count = old.slots.len();
     let problem = match inputs.best_replica {
         Some((replica, true)) => return failover::check_majority(topology).map(|()| replica),
         Some((replica, false)) if promotion::is_address_reused(topology, old.id) => format!(

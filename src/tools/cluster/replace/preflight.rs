@@ -40,7 +40,8 @@ impl Replacement<'_> {
     /// The checks that need more than the topology.
     pub(super) fn check(&self, session: &Session, new_node: &mut NewNode) -> Result<(), ToolError> {
         const ACKS: &str = "min-replicas-to-ack";
-        let (model, new) = (&self.model.address, &self.new.address);
+        let model = &self.model.address;
+        let new = &self.new.address;
         let status = Status::fetch(model, &session.login);
         if self.plan == Plan::Primary {
             let has_keys = status.info.is_ok_and(|info| info.keys() > 0);

@@ -91,7 +91,8 @@ fn new_primary_is_taken_from_the_shard_or_else_from_the_promoted_primaries() {
     let find = |new, shard: &[NodeId], promoted: &[NodeId]| {
         new_primary(&topology, &node(new, false), shard, promoted).map(|primary| primary.id)
     };
-    let (fresh, both) = (('d', '-', ""), [id('e'), id('f')]);
+    let fresh = ('d', '-', "");
+    let both = [id('e'), id('f')];
     assert_eq!(find(fresh, &[id('a'), id('e')], &both), Some(id('e')));
     assert_eq!(find(fresh, &[id('a')], &both), Some(id('f')), "it has the fewest replicas");
     assert_eq!(find(('d', 'e', ""), &[], &both), Some(id('e')), "an earlier run chose it");

@@ -47,14 +47,16 @@ pub(super) fn is_full_cache(info: &Info) -> bool {
 /// name.
 fn replica_problem(primary: &Info, own: &Info, baseline: Baseline) -> Option<String> {
     const RESYNC: &str = "remove it with `del-node`, which makes the next run sync it again";
-    let (now, limit) = (Baseline::of(own), own.number("maxmemory"));
+    let now = Baseline::of(own);
+    let limit = own.number("maxmemory");
     let evicted = now.evicted_keys.saturating_sub(baseline.evicted_keys);
     let failed = now.failed_commands.saturating_sub(baseline.failed_commands);
     let is_same_cache =
         is_full_cache(primary) && is_full_cache(own) && limit >= primary.number("maxmemory");
     let allowed = limit.saturating_add(if is_same_cache { limit / 10 } else { 0 });
     if limit > 0 && memory(own) > allowed {
-        let (used, limit) = (show::bytes(memory(own)), show::bytes(limit));
+        let used = show::bytes(memory(own));
+        let limit = show::bytes(limit);
         let is_plain = |info: &Info| info.number("compressed_values") == 0;
         let remedy = match is_plain(own) && !is_plain(primary) {
             true => "remove it with `del-node`, and give it `value-compression yes`",
@@ -158,7 +160,8 @@ fn compare_keys(
     keeper: Keeper,
 ) -> Result<bool, ToolError> {
     let mut attached_at = Instant::now();
-    let (mut misses, mut smallest) = (0, None::<(u64, Instant)>);
+    let mut misses = 0;
+    let mut smallest = None::<(u64, Instant)>;
     let what = format!("the key counts of {} and {} to match", primary.address, replica.address);
     operation.wait(&what, || {
         let pending = |reason: &str| Ok(Poll::Pending { progress: 0, reason: reason.to_owned() });
@@ -168,7 +171,8 @@ fn compare_keys(
             }
             Sample::Detached => return pending("the replication link is down"),
             Sample::Unaligned => {
-                (misses, attached_at) = (misses + 1, Instant::now());
+                misses = misses + 1;
+                attached_at = Instant::now();
                 return pending("the replica does not catch up, even while writes are paused");
             }
             Sample::Aligned(first, second) => (first, second),
@@ -214,7 +218,8 @@ fn sample(
     misses: u32,
 ) -> Result<Sample, ToolError> {
     let session = operation.session;
-    let (mut source, mut copy) = (session.link(&primary.address)?, session.link(&replica.address)?);
+    let mut source = session.link(&primary.address)?;
+    let mut copy = session.link(&replica.address)?;
     let mut until = Instant::now();
     if let Some(doublings) = misses.checked_sub(ATTEMPTS_WITHOUT_PAUSE) {
         let millis = (PAUSE_MILLIS.0 << doublings.min(16)).min(PAUSE_MILLIS.1);
@@ -225,7 +230,8 @@ fn sample(
         }
     }
     loop {
-        let (theirs, own) = (Info::read(&mut source)?, Info::read(&mut copy)?);
+        let theirs = Info::read(&mut source)?;
+        let own = Info::read(&mut copy)?;
         if !own.is_linked() || own.text("master_replid") != theirs.text("master_replid") {
             return Ok(Sample::Detached);
         }
@@ -283,7 +289,8 @@ mod tests {
         let node = |used: u64, limit: u64, policy: &str| {
             info(&format!("used_memory:{used} maxmemory:{limit} maxmemory_policy:{policy}"))
         };
-        let (unlimited, full) = (node(100, 0, "noeviction"), node(100, 100, "allkeys-lru"));
+        let unlimited = node(100, 0, "noeviction");
+        let full = node(100, 100, "allkeys-lru");
         for (primary, new, is_refused) in [
             (&unlimited, node(100, 100, "allkeys-lru"), false),
             (&unlimited, node(101, 100, "allkeys-lru"), true),

@@ -59,7 +59,8 @@ impl<'a> Listpack<'a> {
             return Err(Malformed);
         }
         let list = Listpack(bytes);
-        let (mut at, mut entries) = (HEADER, 0_usize);
+        let mut at = HEADER;
+        let mut entries = 0_usize;
         while at + 1 < bytes.len() {
             // Fast path: a short string or a small integer has a back length of one byte.
             let size = match bytes[at] {
@@ -152,7 +153,8 @@ impl<'a> Listpack<'a> {
         if self.is_forward() {
             return forward::previous(*self, at);
         }
-        let (mut size, mut back) = (0, at);
+        let mut size = 0;
+        let mut back = at;
         loop {
             back -= 1;
             let byte = self.0[back];

@@ -143,7 +143,8 @@ fn apply(op: Op, pack: &mut Pack, model: &mut Vec<Vec<u8>>) {
 #[test]
 fn a_dump_restores_back_lengths_of_every_size() {
     for len in [0, 125, 126, 16_377, 16_378] {
-        let (mut pack, mut forward) = (Pack::empty_listpack(), Pack::empty_forward_listpack());
+        let mut pack = Pack::empty_listpack();
+        let mut forward = Pack::empty_forward_listpack();
         for pack in [&mut pack, &mut forward] {
             push(pack, &[ValueRef::Bytes(&vec![b'x'; len]), ValueRef::Int(-5000)]);
         }
@@ -185,7 +186,8 @@ proptest! {
 
     #[test]
     fn a_forward_listpack_dumps_the_bytes_of_a_listpack(ops in vec(op(), 0..60)) {
-        let (mut pack, mut forward) = (Pack::empty_listpack(), Pack::empty_forward_listpack());
+        let mut pack = Pack::empty_listpack();
+        let mut forward = Pack::empty_forward_listpack();
         let mut model = Vec::new();
         for op in ops {
             apply(op.clone(), &mut pack, &mut model.clone());
@@ -193,7 +195,8 @@ proptest! {
             prop_assert_eq!(&*Listpack::of(&forward).dump(), pack.bytes());
             prop_assert!(forward.total() + model.len() < pack.total());
         }
-        let (loaded, copy) = (to_forward(Listpack::of(&pack), Form::Wide), forward.clone());
+        let loaded = to_forward(Listpack::of(&pack), Form::Wide);
+        let copy = forward.clone();
         prop_assert_eq!((loaded.bytes(), loaded.form()), (copy.bytes(), Form::Wide));
         let list = Listpack::of(&forward);
         prop_assert!(Listpack::parse(list.bytes()).is_err(), "no dump has this format");

@@ -78,7 +78,8 @@ impl Visitor for Writer<'_> {
                 self.put(&[len + 1]);
             }
             _ => {
-                let (head, body) = (Head::of(value), body(value));
+                let head = Head::of(value);
+                let body = body(value);
                 self.put(head.bytes());
                 self.put(body);
                 self.put(BackLength::of(head.bytes().len() + body.len()).bytes());
@@ -91,7 +92,8 @@ impl Visitor for Writer<'_> {
 #[inline]
 pub fn append(pack: &mut Pack, values: &(impl Values + ?Sized)) {
     let list = Listpack::of(pack);
-    let (end, counted) = (list.end(), list.count_field());
+    let end = list.end();
+    let counted = list.count_field();
     let entries = if list.is_forward() {
         forward::append(pack, values)
     } else {
@@ -108,7 +110,8 @@ pub fn append(pack: &mut Pack, values: &(impl Values + ?Sized)) {
 pub fn replace(pack: &mut Pack, at: usize, value: ValueRef<'_>) {
     let head = Head::of(value);
     if head.is_as_long_as(&pack.bytes()[at..]) {
-        let (head, text) = (head.bytes(), body(value));
+        let head = head.bytes();
+        let text = body(value);
         let old = &mut pack.body_mut()[at - LENGTH_BYTES..];
         old[..head.len()].copy_from_slice(head);
         old[head.len()..head.len() + text.len()].copy_from_slice(text);
@@ -121,10 +124,12 @@ pub fn replace(pack: &mut Pack, at: usize, value: ValueRef<'_>) {
 /// Removes `count` entries from `at` on, or as many as there are; returns how many.
 pub fn remove(pack: &mut Pack, at: usize, count: usize) -> usize {
     let list = Listpack::of(pack);
-    let (mut end, mut removed) = (at, 0);
+    let mut end = at;
+    let mut removed = 0;
     while removed < count {
         let Some((_, next)) = list.entry(end) else { break };
-        (end, removed) = (next, removed + 1);
+        end = next;
+        removed = removed + 1;
     }
     splice(pack, at, (removed, end - at), &[]);
     removed
@@ -133,7 +138,8 @@ pub fn remove(pack: &mut Pack, at: usize, count: usize) -> usize {
 /// Replaces `removed` = (entries, bytes) from `at` on by `values`, moving the tail only once.
 fn splice(pack: &mut Pack, at: usize, removed: (usize, usize), values: &[ValueRef<'_>]) {
     let list = Listpack::of(pack);
-    let (counted, is_forward) = (list.count_field(), list.is_forward());
+    let counted = list.count_field();
+    let is_forward = list.is_forward();
     // Besides its string bytes, an entry takes at most 10 bytes for header and back length.
     let bytes_max = values.iter().map(|&value| body(value).len() + 10).sum::<usize>();
     if bytes_max <= STACK_BYTES {

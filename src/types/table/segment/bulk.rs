@@ -16,7 +16,8 @@ impl Segment {
 
     /// An empty segment for its share of `count` elements with `bytes` of keys and values.
     pub fn presized(depth: u32, key_max: usize, count: usize, bytes: usize) -> Segment {
-        let (count, bytes) = (count >> depth, bytes >> depth);
+        let count = count >> depth;
+        let bytes = bytes >> depth;
         let heads = vec![0; (count * 3 / 2).max(BUCKETS_MIN)].into_boxed_slice();
         let arena = Vec::with_capacity(class_of_arena(bytes + 4 * count));
         Segment { depth, count: 0, heads, arena, garbage: 0, larges: None, key_max }
@@ -32,7 +33,8 @@ impl Segment {
             && self.count() * 4 < self.heads.len() * 3;
         if fits {
             // The arena's capacity is at most `ARENA_MAX`, so the link fits.
-            let (bucket, link) = (self.bucket(hash), self.arena.len() as u16 + 1);
+            let bucket = self.bucket(hash);
+            let link = self.arena.len() as u16 + 1;
             let next = std::mem::replace(&mut self.heads[bucket], link);
             element::push_short(&mut self.arena, next, key, value);
             self.count += 1;

@@ -215,14 +215,16 @@ impl Segment {
 
     #[inline(always)]
     pub fn find(&self, hash: u64, key: &[u8]) -> Option<Found> {
-        let (mut before, mut link) = (0, self.heads[self.bucket(hash)]);
+        let mut before = 0;
+        let mut link = self.heads[self.bucket(hash)];
         while link != 0 {
             let at = usize::from(link) - 1;
             let element = self.read(at);
             if same_bytes(self.resolve(element.key), key) {
                 return Some(Found { before, at });
             }
-            (before, link) = (link, element.next);
+            before = link;
+            link = element.next;
         }
         None
     }
@@ -329,7 +331,8 @@ impl Segment {
     fn unlink(&mut self, hash: u64, key: &[u8]) -> bool {
         let Some(Found { before, at }) = self.find(hash, key) else { return false };
         let element = self.read(at);
-        let (next, size) = (element.next, element.size);
+        let next = element.next;
+        let size = element.size;
         let outside = [element.key, element.value].map(|part| match part {
             Part::Here(_) => None,
             Part::Outside(slot) => Some(slot),
@@ -439,7 +442,9 @@ impl Segment {
 
     /// Asserts the segment's invariants.
     pub fn check(&self, hasher: &KeyHasher) {
-        let (mut count, mut live, mut larges) = (0, 0, 0);
+        let mut count = 0;
+        let mut live = 0;
+        let mut larges = 0;
         for bucket in 0..self.heads.len() {
             let mut link = self.heads[bucket];
             while link != 0 {

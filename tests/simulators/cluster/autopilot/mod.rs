@@ -117,7 +117,8 @@ impl Run {
 
     /// Draws the faults of one phase, and returns its mishaps.
     fn draw_faults(&mut self) -> Vec<Mishap> {
-        let (Fleet { world, hazards, setup, .. }, rng) = (&mut self.fleet, &mut self.rng);
+        let Fleet { world, hazards, setup, .. } = &mut self.fleet;
+        let rng = &mut self.rng;
         *hazards = Hazards {
             wrong_seeds: pick(rng, &[0.0, 0.2, 0.6]),
             late_status: pick(rng, &[0.0, 0.01, 0.05]),
@@ -147,7 +148,8 @@ impl Run {
         let mishaps = if span > Millis::ZERO { self.draw_faults() } else { Vec::new() };
         let Fleet { world, shape, .. } = &mut self.fleet;
         world.plan += &format!("\nplan: {shape:?}, {} spares, {mishaps:?}", self.spares);
-        let (end, wanted) = (world.now + span, shape.nodes() + self.spares);
+        let end = world.now + span;
+        let wanted = shape.nodes() + self.spares;
         let restarts = !mishaps.is_empty() && self.rng.chance(0.2);
         let rate = pick(&mut self.rng, &[0.02, 0.05, 0.1]);
         while self.fleet.world.now < end {
@@ -170,7 +172,8 @@ impl Run {
     }
 
     fn suffer(&mut self, mishap: Mishap) {
-        let (fleet, rng) = (&mut self.fleet, &mut self.rng);
+        let fleet = &mut self.fleet;
+        let rng = &mut self.rng;
         let mut nodes = fleet.present();
         let mut primaries = fleet.world.primaries();
         if rng.chance(0.6) {
@@ -270,7 +273,8 @@ fn autopilots_reach_the_desired_shape_and_lose_no_write() {
         }
         (run.fleet.world.aim.coverage, run.fleet.world.plane.clients.history.checked)
     });
-    let (count, checked) = (runs.len() as u64, runs.iter().map(|it| it.1).sum::<u64>());
+    let count = runs.len() as u64;
+    let checked = runs.iter().map(|it| it.1).sum::<u64>();
     let coverage = Coverage::sum(runs.into_iter().map(|it| it.0));
     println!("{coverage}{checked} operations checked");
     if count >= SEEDS {
@@ -292,7 +296,8 @@ fn autopilots_reach_ok_in_a_cache_and_given_up_keys_never_return() {
         }
         run.fleet.world.aim.coverage
     });
-    let (count, coverage) = (runs.len() as u64, Coverage::sum(runs));
+    let count = runs.len() as u64;
+    let coverage = Coverage::sum(runs);
     println!("{coverage}");
     if count >= SEEDS {
         let reached = |event: &str| coverage.reached(&format!("autopilot: {event}"));

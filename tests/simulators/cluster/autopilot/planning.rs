@@ -9,11 +9,14 @@ const TIMEOUTS: Timeouts = Timeouts { replace_after: Millis(1000), node_timeout:
 
 /// The empty primaries of a shape.
 fn nodes(shards: u16, replicas: u16) -> Vec<Status> {
-    let (shape, mut rng) = (Shape { shards, replicas }, Rng::from_seed(1));
+    let shape = Shape { shards, replicas };
+    let mut rng = Rng::from_seed(1);
     let node = |number| {
         let mut it = Status { has_lease: true, ..Status::default() };
-        (it.me.id, it.me.hostname) = (NodeId::random(&mut rng), format!("node-{number}"));
-        (it.me.is_connected, it.local.shape) = (true, Some(shape));
+        it.me.id = NodeId::random(&mut rng);
+        it.me.hostname = format!("node-{number}");
+        it.me.is_connected = true;
+        it.local.shape = Some(shape);
         it
     };
     (0..shape.nodes()).map(node).collect()
@@ -94,7 +97,8 @@ fn shards_and_primaries_are_spread_over_equal_zones_in_any_order() {
 
 /// Primaries with the slot counts `counts`, whose desired shape has `shards` shards.
 fn owners(shards: u16, counts: &[u16]) -> Vec<Status> {
-    let (mut nodes, mut first) = (nodes(counts.len() as u16, 0), 0);
+    let mut nodes = nodes(counts.len() as u16, 0);
+    let mut first = 0;
     for (node, count) in nodes.iter_mut().zip(counts) {
         node.me.slots.extend((*count > 0).then(|| (first, first + count - 1)));
         node.local.shape = Some(Shape { shards, replicas: 0 });
@@ -196,8 +200,10 @@ fn a_migration_must_fit_into_maxmemory_unless_its_target_evicts_any_key() {
         (1, true, needed - 1, true),
     ] {
         let mut nodes = owners(shards, &[4000, 12384]);
-        (nodes[0].local.used_memory, nodes[1].local.used_memory) = (4000 << 20, 12384 << 20);
-        (nodes[0].local.maxmemory, nodes[0].local.evicts_any_key) = (maxmemory, evicts);
+        nodes[0].local.used_memory = 4000 << 20;
+        nodes[1].local.used_memory = 12384 << 20;
+        nodes[0].local.maxmemory = maxmemory;
+        nodes[0].local.evicts_any_key = evicts;
         assert_eq!(moved(&nodes), if fits { Ok(256) } else { Err(State::Blocked) });
     }
 }
@@ -240,8 +246,8 @@ fn a_replica_that_arrives_alone_goes_to_the_shard_that_lacks_its_zone() {
             let primary = (3..6).contains(&at).then(|| nodes[at - 3].me.id);
             let node = &mut nodes[at];
             (node.me.primary, node.me.is_replica) = (primary, primary.is_some());
-            (node.me.zone, node.local.shape) =
-                (zone.to_string(), Some(Shape { shards: 3, replicas: 2 }));
+            node.me.zone = zone.to_string();
+            node.local.shape = Some(Shape { shards: 3, replicas: 2 });
         }
         let step = decide(&nodes).1.expect("a step").step;
         assert_eq!(step, Step::Replicate(nodes[(zone + 1) % 3].me.id));
@@ -250,7 +256,8 @@ fn a_replica_that_arrives_alone_goes_to_the_shard_that_lacks_its_zone() {
 
 #[test]
 fn a_migration_that_keeps_failing_is_blocked_also_during_its_attempts() {
-    let (mut nodes, mut pilot) = (owners(2, &[16000, 384]), Pilot::default());
+    let mut nodes = owners(2, &[16000, 384]);
+    let mut pilot = Pilot::default();
     for number in 0..10 {
         nodes[0].is_migrating = number % 2 == 1;
         let state = round(&mut pilot, 10_000 * number, &nodes).0;
@@ -261,7 +268,8 @@ fn a_migration_that_keeps_failing_is_blocked_also_during_its_attempts() {
 
 #[test]
 fn functions_are_restored_only_after_a_flush_would_have_reached_all_shards() {
-    let (mut nodes, mut pilot) = (owners(2, &[8192, 8192]), Pilot::default());
+    let mut nodes = owners(2, &[8192, 8192]);
+    let mut pilot = Pilot::default();
     for (now, functions, copies) in
         [(0, 1, 0), (4999, 1, 0), (5000, 1, 1), (5001, 0, 0), (6000, 1, 0)]
     {
@@ -276,7 +284,8 @@ fn a_forgotten_node_meets_nobody_until_the_last_ban_has_ended() {
         for bans in 0..=2 {
             let mut nodes = owners(2, &[8192, 8192, 0]);
             let mut forgotten = nodes.pop().expect("three nodes");
-            let (id, mut poll) = (forgotten.me.id, Poll::default());
+            let id = forgotten.me.id;
+            let mut poll = Poll::default();
             forgotten.others.extend(nodes.iter().filter(|_| !is_empty).map(|it| it.me.clone()));
             poll.add("10.0.0.1", forgotten);
             for (at, node) in nodes.iter().enumerate() {
@@ -296,8 +305,8 @@ fn first_replicas_leave_no_shard_in_one_zone_in_any_order_of_arrival() {
     for arrivals in ["abc", "acb", "bac", "bca", "cab", "cba"] {
         let mut nodes = owners(3, &[5461, 5461, 5462, 0, 0, 0]);
         for (node, zone) in nodes.iter_mut().zip("abc".chars().chain(arrivals.chars())) {
-            (node.me.zone, node.local.shape) =
-                (zone.into(), Some(Shape { shards: 3, replicas: 1 }));
+            node.me.zone = zone.into();
+            node.local.shape = Some(Shape { shards: 3, replicas: 1 });
         }
         for new in 3..6 {
             let step = decide(&nodes[..=new]).1.expect("a step").step;

@@ -40,7 +40,8 @@ fn no_more_is_lost_than_the_best_replica_lacked() {
             world.run(lag);
         }
         let [one, other] = REPLICAS.map(|node| world.nodes[node].offset);
-        let (replicated, before) = (one.max(other), world.nodes[0].answered);
+        let replicated = one.max(other);
+        let before = world.nodes[0].answered;
         let unaware = inject_fault(&mut world);
         world.run(OUTAGE);
         world.heal();

@@ -21,7 +21,9 @@ fn the_replica_is_elected_and_claims_no_slot_that_has_moved() {
         world.create_cluster();
         world.run(NODE_TIMEOUT);
         let [kept, moved] = [0, 1].map(|number| Slot::new(number).expect("a slot"));
-        let (primary, replica, target) = (world.id(PRIMARY), world.id(REPLICA), world.id(TARGET));
+        let primary = world.id(PRIMARY);
+        let replica = world.id(REPLICA);
+        let target = world.id(TARGET);
         world.network.cut_pair(REPLICA, PRIMARY);
         if moves_slot {
             world.network.cut_pair(REPLICA, TARGET);

@@ -75,7 +75,8 @@ fn a_promoted_replica_of_the_source_keeps_the_slot_migrating() {
 fn a_promoted_replica_of_the_target_keeps_the_slot_importing() {
     for is_forced in [false, true] {
         let mut world = under_way();
-        let (from, successor) = (world.id(0), world.id(4));
+        let from = world.id(0);
+        let successor = world.id(4);
         if is_forced {
             world.crash(1);
         } else {
@@ -99,7 +100,8 @@ fn a_target_without_slots_fails_over_too() {
     // Otherwise the replica would move to the slots' new owner.
     world.restart_with(7, |settings| settings.allow_replica_migration = false);
     world.run_until("the cluster converges", Millis::from_secs(20), World::has_converged);
-    let (from, last) = (world.id(0), world.id(3));
+    let from = world.id(0);
+    let last = world.id(3);
     let slots: Vec<Slot> = world.machine(3).table().me().slots.iter().collect();
     for node in [3, 0] {
         world.admin(node, &Admin::DelSlots(slots.clone())).expect("owned");

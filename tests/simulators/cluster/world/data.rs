@@ -187,7 +187,8 @@ impl World {
     pub(super) fn open_store(&mut self, node: usize) {
         let rng = self.rng.fork();
         let machine = self.machine(node);
-        let (me, hard_state) = (machine.my_id(), machine.shard_hard_state().clone());
+        let me = machine.my_id();
+        let hard_state = machine.shard_hard_state().clone();
         let primary = machine.table().me().primary;
         self.nodes[node].for_member.clear();
         let Some(store) = &mut self.nodes[node].store else {
@@ -205,7 +206,8 @@ impl World {
     pub(super) fn step_member(&mut self, node: usize) {
         while self.is_up(node) {
             let Some(input) = self.nodes[node].for_member.pop_front() else { return };
-            let (now, mut actions) = (self.local_now(node), Vec::new());
+            let now = self.local_now(node);
+            let mut actions = Vec::new();
             let _span = self.span(node);
             let sim = &mut self.nodes[node];
             let (Some(machine), Some(store)) = (&mut sim.machine, &mut sim.store) else { return };
@@ -311,7 +313,9 @@ impl World {
 
     /// A node's routing decision for a write to a key. `None` if the client would have to wait.
     pub(super) fn route(&self, node: usize, key: Key, asking: bool) -> Option<Result<(), Refusal>> {
-        let (sim, store, slot) = (&self.nodes[node], self.stored(node), slot_of(key));
+        let sim = &self.nodes[node];
+        let store = self.stored(node);
+        let slot = slot_of(key);
         let is_paused = sim.paused_slots.all.contains(slot)
             || sim.paused_slots.writes.contains(slot)
             || sim.writes_paused
@@ -335,7 +339,8 @@ impl World {
 
     /// Sends a request to one of the nodes that would serve it. A deposed primary may be one.
     fn send_request(&mut self, request: Request) {
-        let (mut servers, mut leaders) = (Vec::new(), Vec::new());
+        let mut servers = Vec::new();
+        let mut leaders = Vec::new();
         for node in 0..self.nodes.len() {
             match self.route(node, request.key, false) {
                 Some(Ok(())) if self.is_latest_leader(node) => {
@@ -357,7 +362,8 @@ impl World {
             (node, None) => self.run_request(node, request),
             (node, Some(ip)) => {
                 let target = self.nodes.iter().position(|node| node.ip == ip).expect("a node's");
-                let (due, store) = (self.now + up_to(&mut self.rng, Millis(300)), self.store(node));
+                let due = self.now + up_to(&mut self.rng, Millis(300));
+                let store = self.store(node);
                 let unconfirmed = Some((node, store.session, store.data.push(Entry::Ping)));
                 self.plane.redirected.push(Redirected { request, unconfirmed, target, due });
             }

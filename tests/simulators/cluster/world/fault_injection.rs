@@ -28,7 +28,8 @@ impl World {
         }
         for node in self.running() {
             let mut up_to = |span: Millis| Millis(1 + self.rng.below(span.0 + 1));
-            let (downtime, pause) = (up_to(faults.downtime_max), up_to(Millis(5000)));
+            let downtime = up_to(faults.downtime_max);
+            let pause = up_to(Millis(5000));
             let jump = up_to(faults.clock_jump_max).0.cast_signed();
             if self.rng.chance(tenth(faults.crash)) {
                 self.crash_for(node, downtime);
@@ -83,7 +84,8 @@ impl World {
     pub fn heal(&mut self) {
         self.note("healed".to_owned());
         self.faults = Faults::none();
-        (self.aim.budget, self.plane.timing.stall) = (0, 0.0);
+        self.aim.budget = 0;
+        self.plane.timing.stall = 0.0;
         self.plane.timing.fsync = Timing::QUICK.fsync; // MIGRATE needs four commits in time
         self.operator_moves_slots = false;
         self.migrations.is_on = false;

@@ -146,7 +146,9 @@ impl World {
 
     /// Ends an exchange's stage, if it can end. Returns whether the exchange continues.
     fn advance_exchange(&mut self, exchange: &mut Exchange) -> bool {
-        let (source, target, slot) = (exchange.source.0, exchange.target.0, exchange.slot);
+        let source = exchange.source.0;
+        let target = exchange.target.0;
+        let slot = exchange.slot;
         let arrives = self.is_awake(target) && self.can_pass(source, target);
         let returns =
             self.is_awake(target) && self.is_awake(source) && self.can_pass(target, source);
@@ -210,7 +212,8 @@ impl World {
         }
         let is_late = self.faults.downtime_max > Millis::ZERO && self.rng.chance(0.25);
         let delay = if is_late { up_to(&mut self.rng, Millis(2000)) } else { self.delay() };
-        (exchange.stage, exchange.due) = (Stage::PayloadSent, self.now + delay);
+        exchange.stage = Stage::PayloadSent;
+        exchange.due = self.now + delay;
     }
 
     fn finish_exchange(&mut self, exchange: &Exchange) {
@@ -236,7 +239,8 @@ impl World {
         if mine.is_empty() || source == target {
             return false;
         }
-        let (slot, from) = (pick(&mut self.rng, &mine), self.id(source).to_string());
+        let slot = pick(&mut self.rng, &mine);
+        let from = self.id(source).to_string();
         self.plane.opened.insert(slot);
         self.forget_if_unprotected();
         self.order(target, &Admin::SetSlot(slot, SetSlot::Importing(from)))

@@ -106,18 +106,21 @@ impl World {
 
     /// The running nodes that consider themselves replicas of a node.
     pub fn replicas_of(&self, primary: usize) -> Vec<usize> {
-        let (mut nodes, id) = (self.running(), self.stored(primary).me);
+        let mut nodes = self.running();
+        let id = self.stored(primary).me;
         nodes.retain(|node| self.machine(*node).table().me().primary == Some(id));
         nodes
     }
 
     /// Performs a task at random nodes, if their state allows it.
     pub fn maintain(&mut self, task: Task) {
-        let (running, primaries) = (self.running(), self.primaries());
+        let running = self.running();
+        let primaries = self.primaries();
         if primaries.is_empty() {
             return;
         }
-        let (node, primary) = (pick(&mut self.rng, &running), pick(&mut self.rng, &primaries));
+        let node = pick(&mut self.rng, &running);
+        let primary = pick(&mut self.rng, &primaries);
         let is_replica = !primaries.contains(&node);
         let is_done = match task {
             Task::AddNode => self.nodes.len() < NODES_MAX && self.join(primary),
@@ -147,7 +150,8 @@ impl World {
             Task::ToggleGuarantee => self.toggle_guarantee((0..self.nodes.len()).collect()),
             Task::ToggleShard => self.toggle_guarantee(self.shard_of(primary)),
             Task::ChangeAcks => {
-                let (is_on, wanted) = (self.stored(node).wanted > 0, 1 + self.rng.index(2));
+                let is_on = self.stored(node).wanted > 0;
+                let wanted = 1 + self.rng.index(2);
                 self.set_wanted(node, if is_on { wanted } else { 0 });
                 is_on
             }
@@ -217,7 +221,8 @@ impl World {
             return false;
         }
         self.crash(node);
-        (self.nodes[node].is_retired, self.nodes[node].disk) = (true, Disk::default());
+        self.nodes[node].is_retired = true;
+        self.nodes[node].disk = Disk::default();
         self.tally.machines_lost += 1;
         true
     }

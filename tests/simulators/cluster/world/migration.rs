@@ -171,7 +171,8 @@ impl World {
             }
             Order::Propagate(_) | Order::RequestExport(..) => {}
             Order::CountKeys(slot) => {
-                let (after, incarnation) = (self.delay(), self.nodes[node].incarnation);
+                let after = self.delay();
+                let incarnation = self.nodes[node].incarnation;
                 self.schedule(after, Event::CountKeys { node, incarnation, slot });
             }
         }
@@ -245,7 +246,9 @@ impl World {
         }
         let Some(link) = self.migrations.links.get_mut(&client) else { return };
         let Some(packet) = link.packets[usize::from(to_source)].pop_front() else { return };
-        let (job, source, target) = (link.job, link.source.0, link.target.0);
+        let job = link.job;
+        let source = link.source.0;
+        let target = link.target.0;
         match packet {
             Packet::Establish(route) => self.establish(client, job, source, target, *route),
             Packet::Copy => {
@@ -324,7 +327,9 @@ impl World {
     /// Copies the source's keys to the target.
     fn copy_keys(&mut self, client: u64) {
         let Some(link) = self.migrations.links.get(&client) else { return };
-        let (source, target, slots) = (link.source.0, link.target.0, link.slots.clone());
+        let source = link.source.0;
+        let target = link.target.0;
+        let slots = link.slots.clone();
         for slot in World::written_slots().filter(|slot| slots.contains(*slot)) {
             let keys = self.nodes[source].keys.get(&slot).cloned();
             let view = self.nodes[target].view.as_ref();
@@ -347,7 +352,8 @@ impl World {
     fn end_transfer(&mut self, client: u64) {
         let Some(link) = self.migrations.links.remove(&client) else { return };
         let gone = || "the link is gone".to_owned();
-        let ((source, incarnation), job) = (link.source, link.job);
+        let (source, incarnation) = link.source;
+        let job = link.job;
         self.schedule(
             Millis(1),
             Event::Export { node: source, incarnation, job, event: ExportEvent::Lost(gone()) },

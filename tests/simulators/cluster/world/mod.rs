@@ -277,7 +277,8 @@ impl World {
         self.trace.iter().for_each(|line| report += &format!("{line}\n"));
         for node in self.running() {
             let machine = self.machine(node);
-            let (epoch, ok) = (machine.current_epoch(), machine.is_ok());
+            let epoch = machine.current_epoch();
+            let ok = machine.is_ok();
             report += &format!("node {node}, epoch {epoch}, ok {ok}:\n{}", machine.saved_text());
             if self.keeps_data > 0 {
                 report += &format!("{node} {}\n", self.stored(node));
@@ -311,7 +312,8 @@ impl World {
     }
 
     fn tick(&mut self, node: usize) {
-        let (paused, incarnation) = (self.pause_left(node), self.nodes[node].incarnation);
+        let paused = self.pause_left(node);
+        let incarnation = self.nodes[node].incarnation;
         if paused > Millis::ZERO {
             return self.schedule(paused, Event::Tick { node, incarnation });
         }
@@ -391,7 +393,8 @@ impl World {
             let own = &machine.table().primary_of(machine.table().me()).slots;
             self.plane.old_keys = self.plane.old_keys.union(&slots.without(own));
         } else if lost || !sim.keeps_data {
-            (sim.offset, slots) = (0, SlotSet::empty());
+            sim.offset = 0;
+            slots = SlotSet::empty();
         }
         self.step(node, Input::Loaded { slots });
     }

@@ -35,7 +35,8 @@ impl World {
         command: &Admin,
     ) -> (Result<Value, AdminError>, Option<u64>) {
         self.note(format!("node {node} receives {command:?}"));
-        let (now, _span) = (self.local_now(node), self.span(node));
+        let now = self.local_now(node);
+        let _span = self.span(node);
         let keys = KeySlots(self.stored(node).data.keys.keys().copied().map(slot_of).collect());
         let machine = self.nodes[node].machine.as_mut().expect("the node runs");
         let mut actions = Vec::new();
@@ -53,7 +54,8 @@ impl World {
 
     /// Runs a CLUSTER subcommand on a node, and waits for the reply.
     pub fn admin(&mut self, node: usize, command: &Admin) -> Result<Value, AdminError> {
-        let (incarnation, failed) = (self.nodes[node].incarnation, self.tally.saves_failed);
+        let incarnation = self.nodes[node].incarnation;
+        let failed = self.tally.saves_failed;
         let (answer, awaited) = self.submit_for_save(node, command);
         let waits = |world: &World| {
             let it = &world.nodes[node];

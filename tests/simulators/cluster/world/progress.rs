@@ -57,7 +57,8 @@ impl World {
             return Some("a slot is open".to_owned());
         }
         self.running().into_iter().find_map(|node| {
-            let (machine, store) = (self.machine(node), self.stored(node));
+            let machine = self.machine(node);
+            let store = self.stored(node);
             let me = machine.table().me();
             let problem = if machine.jobs().iter().any(|job| !job.stage.is_over()) {
                 "migrates slots"
@@ -106,7 +107,8 @@ impl World {
     }
 
     fn await_service(&mut self) {
-        let (mut healed_at, mut served_since) = (self.now, self.now);
+        let mut healed_at = self.now;
+        let mut served_since = self.now;
         let mut given_up = 0;
         self.plane.clients.rate = 1.0;
         loop {
@@ -123,7 +125,8 @@ impl World {
                 self.fail(&format!("no progress: {problem}"));
             }
             if self.now.since(healed_at) > GIVES_UP_AFTER && given_up < 5 && self.give_up_lost() {
-                (healed_at, given_up) = (self.now, given_up + 1);
+                healed_at = self.now;
+                given_up = given_up + 1;
             }
             self.repair();
             if self.now.since(healed_at) > GIVES_UP_AFTER {
@@ -194,7 +197,8 @@ impl World {
 
     /// Whether a member has moved from a shard of version 1, which cannot notice that, to another.
     fn has_left_version_1(&self, primary: usize, member: usize) -> bool {
-        let (here, there) = (self.stored(primary), self.stored(member));
+        let here = self.stored(primary);
+        let there = self.stored(member);
         let is_elsewhere = there.upstream.is_some() && !self.shard_of(primary).contains(&member);
         here.member.final_hard_state().group.current.is_none() && is_elsewhere
     }
@@ -273,7 +277,8 @@ impl World {
     fn forget_split_members(&mut self) {
         for node in self.primaries() {
             for other in self.running() {
-                let (member, id) = (&self.stored(node).member, self.stored(other).me);
+                let member = &self.stored(node).member;
+                let id = self.stored(other).me;
                 let is_version_1 = member.final_hard_state().group.current.is_none();
                 let is_waiting = member.report().is_some_and(|report| {
                     matches!(report.problem, Some(Problem::NoWriteQuorum(it)) if it.contains(&id))
@@ -318,7 +323,8 @@ impl World {
     /// Makes a node forget a lost machine, once that machine has neither slots nor this node as a
     /// replica.
     fn forget_lost(&mut self, node: usize, lost: usize) {
-        let (id, table) = (self.stored(lost).me, self.machine(node).table());
+        let id = self.stored(lost).me;
+        let table = self.machine(node).table();
         let Some(entry) = table.get(id) else {
             // Version 1 does not record a FORGET, so the upgraded primary asks for another.
             self.order(node, &Admin::Forget(id.to_string()));

@@ -60,7 +60,8 @@ impl World {
             Fault::DiskFailure => self.nodes[node].disk_fails_until = self.now + span,
             Fault::Failover => {
                 let kind = [Failover::Ask, Failover::Force, Failover::Takeover];
-                let (node, kind) = (pick(&mut self.rng, &shard), pick(&mut self.rng, &kind));
+                let node = pick(&mut self.rng, &shard);
+                let kind = pick(&mut self.rng, &kind);
                 if self.is_awake(node) {
                     drop(self.submit(node, &Admin::Failover(kind))); // a primary refuses
                 }
@@ -101,7 +102,8 @@ impl World {
     }
 
     pub(super) fn exit(&mut self, node: usize, downtime: Millis) {
-        let (hard_state, now) = (self.store(node).finish_shutdown(), self.local_now(node));
+        let hard_state = self.store(node).finish_shutdown();
+        let now = self.local_now(node);
         let machine = self.nodes[node].machine.as_mut().expect("it runs");
         machine.on_member_stopped(now, hard_state);
         let text = machine.saved_text();

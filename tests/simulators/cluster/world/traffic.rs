@@ -74,11 +74,13 @@ impl World {
             self.step(from, Input::ConnectFailed { node: target });
             return;
         };
-        let (link, far_link) = (self.network.new_link(), self.network.new_link());
+        let link = self.network.new_link();
+        let far_link = self.network.new_link();
         let here = End { node: from, incarnation: self.nodes[from].incarnation, link };
         let there = End { node: to, incarnation: self.nodes[to].incarnation, link: far_link };
         self.network.open([here, there], self.now);
-        let (near, far) = (self.nodes[from].ip.clone(), self.nodes[to].ip.clone());
+        let near = self.nodes[from].ip.clone();
+        let far = self.nodes[to].ip.clone();
         let accepted = Input::Accepted {
             link: far_link,
             peer_ip: near.clone(),

@@ -127,10 +127,13 @@ impl World {
 
     /// Updates what INFO shows to sentinels.
     fn publish_status(&mut self, place: Place) {
-        let (now, store) = (self.now, self.stored(place));
-        let (offset, is_linked) = (store.end(), store.link.as_ref().is_some_and(Link::is_up));
+        let now = self.now;
+        let store = self.stored(place);
+        let offset = store.end();
+        let is_linked = store.link.as_ref().is_some_and(Link::is_up);
         let server = self.server_mut(place);
-        (server.offset, server.is_in_sync) = (offset, is_linked);
+        server.offset = offset;
+        server.is_in_sync = is_linked;
         server.lost = if is_linked { None } else { server.lost.or(Some(now)) };
     }
 

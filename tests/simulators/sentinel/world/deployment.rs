@@ -23,8 +23,8 @@ impl World {
             lines.push(format!("sentinel announce-ip {}", self.hosts.host(place)));
         }
         for group in 0..self.shape.groups {
-            let (name, host) =
-                (group_name(group), self.hosts.host(self.members(group).start + primary));
+            let name = group_name(group);
+            let host = self.hosts.host(self.members(group).start + primary);
             lines.extend([
                 format!("sentinel monitor {name} {host} 6379 {}", self.shape.quorum),
                 format!("sentinel down-after-milliseconds {name} 2000"),
@@ -67,13 +67,14 @@ impl World {
             self.readdress();
         }
         if faults.wipe > 0.0 && self.rng.chance(faults.wipe) {
-            let (victim, is_reinstalled) = (self.rng.index(first), self.rng.chance(0.5));
+            let victim = self.rng.index(first);
+            let is_reinstalled = self.rng.chance(0.5);
             self.crash_for_a_while(victim);
             self.wipe(victim, is_reinstalled);
         }
         if faults.stale_file > 0.0 && self.rng.chance(faults.stale_file) {
-            let (old, primary) =
-                (self.rng.index(OLD_FILES_MAX + 4), self.rng.index(self.shape.servers));
+            let old = self.rng.index(OLD_FILES_MAX + 4);
+            let primary = self.rng.index(self.shape.servers);
             let file = self.old_files.get(old).cloned();
             self.crash_for_a_while(first);
             self.replace_file(first, file.unwrap_or_else(|| self.first_file(first, primary)));
@@ -126,8 +127,10 @@ impl World {
 
     /// Has a sentinel remove the group of `server`, and monitor that server as its primary.
     pub fn remonitor(&mut self, place: usize, server: Place) {
-        let (name, host) = (group_name(self.group_of(server)), self.hosts.host(server));
-        let (quorum, timeout) = (self.shape.quorum, self.shape.failover_timeout);
+        let name = group_name(self.group_of(server));
+        let host = self.hosts.host(server);
+        let quorum = self.shape.quorum;
+        let timeout = self.shape.failover_timeout;
         for command in [
             format!("remove {name}"),
             format!("monitor {name} {host} 6379 {quorum}"),

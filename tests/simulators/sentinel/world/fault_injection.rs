@@ -148,7 +148,8 @@ impl LastingFaults for World {
         }
         self.absent.clone_from(&absent);
         self.heal();
-        (self.aim.budget, self.timing.stall) = (0, 0.0);
+        self.aim.budget = 0;
+        self.timing.stall = 0.0;
         for place in World::servers(self) {
             self.data(place).disk_fails_until = Millis::ZERO;
         }

@@ -43,7 +43,8 @@ impl World {
             return; // the faults have ended
         }
         self.note(place, format!("fault: {fault:?}"));
-        let (span, servers) = (up_to(&mut self.rng, self.faults.downtime_max), self.servers());
+        let span = up_to(&mut self.rng, self.faults.downtime_max);
+        let servers = self.servers();
         let server = if servers.contains(&place) { place } else { pick(&mut self.rng, &servers) };
         let everyone: Vec<usize> = (0..self.nodes.len()).collect();
         match fault {
@@ -173,9 +174,11 @@ impl World {
         let rng = self.rng.fork();
         let old = self.stored(place);
         let primary = old.upstream.unwrap_or((place + 1) % self.shape.servers);
-        let (id, mut new) = (old.me, Data::new(old.wanted, rng));
+        let id = old.me;
+        let mut new = Data::new(old.wanted, rng);
         new.store.configure(old.file.persistence);
-        (new.store.session, new.role_change) = (old.session + 1, self.timing.role_change);
+        new.store.session = old.session + 1;
+        new.role_change = self.timing.role_change;
         *self.data(place) = new;
         let host = self.hosts.host(primary);
         self.server_mut(place).saved_host = Some(host);
@@ -186,7 +189,8 @@ impl World {
     }
 
     pub fn set_wanted(&mut self, place: Place, wanted: usize) {
-        let (now, store) = (self.now, self.store(place));
+        let now = self.now;
+        let store = self.store(place);
         if (std::mem::replace(&mut store.wanted, wanted) == 0) != (wanted == 0) {
             store.order(now, RoleOrder::Reconnect);
         }
@@ -207,13 +211,16 @@ impl World {
     /// gives up data only if the group has no quorum of servers that must be intact.
     pub fn heal_and_check_progress(&mut self) {
         self.heal();
-        (self.aim.budget, self.timing.stall) = (0, 0.0);
+        self.aim.budget = 0;
+        self.timing.stall = 0.0;
         for place in self.servers() {
             self.set_wanted(place, 1);
             self.data(place).disk_fails_until = Millis::ZERO;
         }
         (0..self.nodes.len()).for_each(|place| _ = self.upgrade(place));
-        let (healed_at, mut served_since, mut checked_at) = (self.now, self.now, self.now);
+        let healed_at = self.now;
+        let mut served_since = self.now;
+        let mut checked_at = self.now;
         loop {
             let unserved = self.clients.unserved(served_since);
             let problem = match self.unsettled() {
@@ -241,7 +248,8 @@ impl World {
             if !self.is_awake(place) || store.upstream.is_some() || store.version < 2 {
                 continue;
             }
-            let (now, listed) = (self.now, store.member.report().map(|report| report.listed));
+            let now = self.now;
+            let listed = store.member.report().map(|report| report.listed);
             for id in listed.into_iter().flatten() {
                 if self.lost.contains(&id) {
                     self.data(place).step(now, Some(Input::Forget(id)));
@@ -257,7 +265,8 @@ impl World {
         if !crate::shared::store::has_lost_quorum(&stores) {
             return;
         }
-        let (now, named) = (self.now, self.agreed_primary(0).unwrap_or(0));
+        let now = self.now;
+        let named = self.agreed_primary(0).unwrap_or(0);
         let best = self.choose_as_the_runbook_does(&servers, named);
         self.clients.history.forget();
         self.data(best).set_primary(None);

@@ -330,7 +330,8 @@ impl World {
             Event::Command(number, command) => self.command(number, command),
             Event::Reply(number, reply) => {
                 let Some(connection) = self.connections.get(&number) else { return };
-                let (place, connection) = (connection.from, connection.id);
+                let place = connection.from;
+                let connection = connection.id;
                 if let Some(until) = self.paused(place) {
                     return self.postpone(until, Event::Reply(number, reply));
                 }
@@ -352,7 +353,8 @@ impl World {
             Event::HealPartition => {}
             Event::Closed(number) => {
                 let Some(connection) = self.connections.get(&number) else { return };
-                let (place, id) = (connection.from, connection.id);
+                let place = connection.from;
+                let id = connection.id;
                 if let Some(until) = self.paused(place) {
                     return self.postpone(until, Event::Closed(number));
                 }
@@ -410,7 +412,9 @@ impl World {
                 (None, _) => server.offset += 1,
                 (Some(_), Some((offset, dataset))) => {
                     server.dataset.copy(dataset, now);
-                    (server.offset, server.is_in_sync, server.lost) = (offset, true, None);
+                    server.offset = offset;
+                    server.is_in_sync = true;
+                    server.lost = None;
                 }
                 (Some(_), None) => {
                     server.is_in_sync = false;

@@ -168,14 +168,17 @@ impl World {
         if let Some(until) = self.paused(connection.from) {
             return self.postpone(until, Event::Dialled(number));
         }
-        let (from, to, id) = (connection.from, connection.to, connection.id);
+        let from = connection.from;
+        let to = connection.to;
+        let id = connection.id;
         let peer_ip = connection.ip;
         if self.reaches(from, to)
             && self.reaches(to, from)
             && self.hosts.place(&peer_ip) == Some(to)
         {
             let connection = self.connections.get_mut(&number).expect("looked up above");
-            (connection.is_open, connection.to_incarnation) = (true, self.nodes[to].incarnation);
+            connection.is_open = true;
+            connection.to_incarnation = self.nodes[to].incarnation;
             let local_ip = self.hosts.ip(from);
             self.step(from, Input::Connected { connection: id, local_ip, peer_ip });
         } else {
@@ -186,7 +189,8 @@ impl World {
 
     pub(super) fn command(&mut self, number: u64, command: Vec<Vec<u8>>) {
         let Some(connection) = self.connections.get(&number).cloned() else { return };
-        let (to, now) = (connection.to, self.now);
+        let to = connection.to;
+        let now = self.now;
         if !self.nodes[to].is_up || self.nodes[to].incarnation != connection.to_incarnation {
             return;
         }

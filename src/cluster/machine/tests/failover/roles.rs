@@ -111,7 +111,8 @@ fn header_from_before_a_promotion_is_ignored_after_the_claim() {
         }
         let stale = promote_sibling(&mut fixture);
         if old_primary == "is a replica" {
-            let (primary, flags) = (Some(id('e')), NodeFlags::REPLICA | NodeFlags::MYSELF);
+            let primary = Some(id('e'));
+            let flags = NodeFlags::REPLICA | NodeFlags::MYSELF;
             let demoted = Header { primary, flags, ..fixture.header_of('b') };
             fixture.receive(demoted, news(HeartbeatKind::Ping, None));
         }
@@ -136,7 +137,8 @@ fn replica_that_may_not_migrate_follows_a_sibling_that_claims_further_slots() {
     let shard = "9".repeat(40).parse().ok();
     let primary = Header { message_flags: MessageFlags::EXT_DATA, ..fixture.header_of('b') };
     fixture.receive(primary, news(HeartbeatKind::Ping, shard));
-    let (config_epoch, slots) = (ConfigEpoch(6), slots(100..210));
+    let config_epoch = ConfigEpoch(6);
+    let slots = slots(100..210);
     let flags = NodeFlags::PRIMARY | NodeFlags::MYSELF;
     let claim = Header { primary: None, flags, config_epoch, slots, ..fixture.header_of('e') };
     fixture.receive(claim, news(HeartbeatKind::Ping, None));

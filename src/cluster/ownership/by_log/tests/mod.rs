@@ -126,7 +126,8 @@ fn successor_of_the_source_resolves_an_open_release() {
 fn successor_of_the_target_claims_what_its_log_has_acquired() {
     let mut world = World::new();
     world.release(S, T);
-    (world.nodes[S].is_isolated, world.nodes[T].is_isolated) = (true, true);
+    world.nodes[S].is_isolated = true;
+    world.nodes[T].is_isolated = true;
     world.nodes[T].commits = false;
     assert!(world.deliver_grant());
     world.fail_over(T, 0);
@@ -170,7 +171,8 @@ fn decision_is_discarded_although_the_first_notice_was_lost() {
 fn operator_takes_slots_back_from_a_lost_target_for_good() {
     let mut world = World::new();
     world.release(S, T);
-    (world.nodes[T].is_isolated, world.nodes[T].commits) = (true, false);
+    world.nodes[T].is_isolated = true;
+    world.nodes[T].commits = false;
     assert!(world.deliver_grant());
     world.run(3000);
     world.admin(S, &Admin::Migration(Command::GiveUp(Vec::new()))).expect("an open transfer");
@@ -309,7 +311,8 @@ fn target_may_not_dissolve_until_the_source_has_its_decision() {
 
 #[test]
 fn messages_round_trip() {
-    let (log, slot) = ("9".repeat(40).parse().expect("an ID"), slot(7));
+    let log = "9".repeat(40).parse().expect("an ID");
+    let slot = slot(7);
     let id = TransferId { source: log, term: Term::new(3, id(S)), number: 4 };
     for message in [
         TransferMessage::Ask { id, target: log },

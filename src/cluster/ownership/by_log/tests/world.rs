@@ -80,7 +80,8 @@ pub struct World {
 fn new_node(me: usize, now: Millis) -> Node {
     let line = |node: usize| {
         let myself = if node == me { "myself," } else { "" };
-        let (first, address) = (node / 2 * 100, format!("10.0.0.{}:6379@16379", node + 1));
+        let first = node / 2 * 100;
+        let address = format!("10.0.0.{}:6379@16379", node + 1);
         let role = match node % 2 {
             0 => format!("master - 0 0 {} connected {first}-{}", node + 1, first + 99),
             _ => format!("slave {} 0 0 {node} connected", id(node - 1)),
@@ -232,10 +233,12 @@ impl World {
         if self.nodes[node].is_isolated || self.nodes[peer].is_isolated {
             return self.step(node, Input::ConnectFailed { node: id_of_peer });
         }
-        let (out, link) = (LinkId(self.links.len() as u64), LinkId(self.links.len() as u64 + 1));
+        let out = LinkId(self.links.len() as u64);
+        let link = LinkId(self.links.len() as u64 + 1);
         self.links.extend([(out, (peer, link)), (link, (node, out))]);
         let own = format!("10.0.0.{}", node + 1);
-        let (peer_ip, local_ip) = (own.clone(), ip.clone());
+        let peer_ip = own.clone();
+        let local_ip = ip.clone();
         self.step(peer, Input::Accepted { link, peer_ip, local_ip, is_tls: false });
         let peer_ip = ip.clone();
         let opened = Opened { link: out, ip, bus_port, peer_ip, local_ip: own, is_tls: false };
@@ -268,7 +271,8 @@ impl World {
 
     /// Runs a command. Returns its reply, or `Ok` if that is deferred.
     pub fn admin(&mut self, node: usize, command: &Admin) -> Result<(), AdminError> {
-        let (mut machine, mut actions) = (self.nodes[node].machine.clone(), Vec::new());
+        let mut machine = self.nodes[node].machine.clone();
+        let mut actions = Vec::new();
         let cx = AdminContext { keys: &self.nodes[node], tls: false };
         let reply = machine.admin(self.now, command, cx, &mut actions);
         self.nodes[node].machine = machine;
@@ -296,7 +300,8 @@ impl World {
     /// Replaces a primary by its replica, whose log lacks the last `missing` entries.
     pub fn fail_over(&mut self, primary: usize, missing: usize) {
         let old = &mut self.nodes[primary];
-        (old.is_isolated, old.commits) = (true, false);
+        old.is_isolated = true;
+        old.commits = false;
         let entries = old.entries[..old.entries.len() - missing].to_vec();
         let new = &mut self.nodes[primary + 1];
         entries.iter().for_each(|entry| new.log.apply(entry));
@@ -345,7 +350,8 @@ impl World {
         let line = format!("SLOTSRANGE 0 {last} NODE {} NAME {job}", id(target));
         let migrate = Command::migrate(&line.split(' ').map(str::as_bytes).collect::<Vec<_>>())?;
         self.admin(source, &Admin::Migration(migrate))?;
-        let (ranges, slots) = (vec![(slot(0), slot(last))], (0..=last).map(slot).collect());
+        let ranges = vec![(slot(0), slot(last))];
+        let slots = (0..=last).map(slot).collect();
         let establish =
             Command::Establish { client: CLIENT, job, source: id(source), slots, ranges };
         self.admin(target, &Admin::Migration(establish))?;

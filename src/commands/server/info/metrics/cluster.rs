@@ -42,7 +42,8 @@ pub(super) fn write(out: &mut Exposition, view: &ClusterView, migrations: Option
         out.family(&name, kind, &format!("CLUSTER INFO {field}.")).sample(&[], value);
     }
     let role = if view.node(view.me).is_replica { "slave" } else { "master" };
-    let (node, shard) = (text(Topic::MyId), text(Topic::MyShardId));
+    let node = text(Topic::MyId);
+    let shard = text(Topic::MyShardId);
     let mut family = out.family("cluster_node_info", Kind::Gauge, "This node's ID and shard.");
     family.sample(&[("node_id", &node), ("shard_id", &shard), ("role", role)], true);
     let owned = Slot::all().filter(|&slot| view.is_mine(slot)).count();

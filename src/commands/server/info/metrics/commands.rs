@@ -58,7 +58,8 @@ fn write_latencies(out: &mut Exposition, reading: &Reading<'_>, called: &[Comman
         if coarse.iter().all(|&count| count == 0) {
             continue;
         }
-        let (name, micros) = (it.command.spec.name, it.nanos / 1000);
+        let name = it.command.spec.name;
+        let micros = it.nanos / 1000;
         for (percent, quantile) in &quantiles {
             let micros = percentile(&counts, *percent) as f64 / 1000.0;
             family.sample(&[("cmd", name), ("quantile", quantile)], micros);

@@ -106,7 +106,8 @@ impl Family<'_> {
     }
 
     fn write(&mut self, suffix: &str, labels: Labels<'_>, last: Option<(&str, &str)>, it: Number) {
-        let (text, name) = (&mut *self.text, self.name);
+        let text = &mut *self.text;
+        let name = self.name;
         if let Some((kind, help)) = self.header.take() {
             let kind = match kind {
                 Kind::Counter => "counter",

@@ -32,7 +32,8 @@ pub struct ControlReplies {
 /// Renders all metrics.
 #[must_use]
 pub fn render(server: &Server, unix_micros: u64, replies: &ControlReplies) -> String {
-    let (settings, view) = (server.settings(), server.cluster.as_ref().map(|it| it.load_full()));
+    let settings = server.settings();
+    let view = server.cluster.as_ref().map(|it| it.load_full());
     let reading = &Reading::without_client(server, &settings, view.as_deref(), unix_micros);
     let primary = replication::primary_of(server);
     let mut out = Exposition::new();

@@ -16,7 +16,8 @@ static BOUNDS: LazyLock<Vec<String>> =
     LazyLock::new(|| BOUNDS_MICROS.iter().map(|&it| (it as f64 / 1e6).to_string()).collect());
 
 pub(super) fn write(out: &mut Exposition, reading: &Reading<'_>, is_replica: bool) {
-    let (server, settings) = (reading.server, reading.settings);
+    let server = reading.server;
+    let settings = reading.settings;
     out.gauge("up", "Always 1. Prometheus' own metric up shows a node that is down.", true);
     write_identity(out, reading, is_replica);
     out.gauge("start_time_seconds", "Unix time of the start.", server.identity.started.as_secs());
@@ -42,7 +43,8 @@ fn write_identity(out: &mut Exposition, reading: &Reading<'_>, is_replica: bool)
         (false, true) => ("slave", policy),
         (false, false) => ("master", policy),
     };
-    let (pid, run_id) = (identity.pid.to_string(), identity.run_id.to_string());
+    let pid = identity.pid.to_string();
+    let run_id = identity.run_id.to_string();
     let port = reading.settings.identifying_port().to_string();
     let labels = [
         ("role", role),

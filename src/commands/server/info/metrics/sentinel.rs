@@ -48,7 +48,8 @@ pub(super) fn write(out: &mut Exposition, replies: &SentinelReplies) {
     let mut write = |name, help, value: fn(&GroupReplies) -> u64| {
         let mut family = out.family(name, Kind::Gauge, help);
         for group in &replies.groups {
-            let (name, address) = (group.name(), group.address());
+            let name = group.name();
+            let address = group.address();
             family.sample(&[("master_name", &name), ("master_address", &address)], value(group));
         }
     };
@@ -62,7 +63,9 @@ pub(super) fn write(out: &mut Exposition, replies: &SentinelReplies) {
     });
     let mut family = out.family("sentinel_master_status", Kind::Gauge, "1 if a primary is up.");
     for group in &replies.groups {
-        let (name, address, status) = (group.name(), group.address(), status(&group.primary));
+        let name = group.name();
+        let address = group.address();
+        let status = status(&group.primary);
         let labels =
             [("master_name", &*name), ("master_address", &address), ("master_status", status)];
         family.sample(&labels, status == "ok");
@@ -70,7 +73,8 @@ pub(super) fn write(out: &mut Exposition, replies: &SentinelReplies) {
     let help = "1 if the sentinels can fail a primary over.";
     let mut family = out.family("sentinel_master_ckquorum_status", Kind::Gauge, help);
     for group in &replies.groups {
-        let (name, error) = (group.name(), group.quorum.error());
+        let name = group.name();
+        let error = group.quorum.error();
         let message = String::from_utf8_lossy(error.or(group.quorum.text()).unwrap_or_default());
         family.sample(&[("master_name", &name), ("message", &message)], error.is_none());
     }

@@ -68,7 +68,8 @@ pub(in crate::tools::cluster) fn run(
     let target = Target::observe(session, &topology).map_err(unchanged)?;
     let mut restore = Restore::new(session, options, &backup, &target).map_err(unchanged)?;
     restore.write(target).map_err(|error| {
-        let (keys, advice) = (restore.most_written(), continuation(options));
+        let keys = restore.most_written();
+        let advice = continuation(options);
         let libraries = match backup.libraries.len() {
             0 => String::new(),
             count => format!(", and up to {count} function libraries were loaded"),
@@ -179,7 +180,8 @@ impl<'a> Restore<'a> {
             .on_exit(format!("the restore is incomplete; {}", continuation(self.options)));
         self.writer.absolute_expiry = true;
         self.writer.accepts_equal_keys = self.options.resume;
-        let (mut offsets, mut unwritten) = (WriteOffsets::new(before.shards()), Unwritten::all());
+        let mut offsets = WriteOffsets::new(before.shards());
+        let mut unwritten = Unwritten::all();
         let mut are_offsets_complete = true;
         for pass in 0..PASSES_MAX {
             self.writer.done = Delivered::default();
@@ -204,7 +206,8 @@ impl<'a> Restore<'a> {
                 true => offsets.take_lost(|slots| after.lineage(slots, &before)),
                 false => Unwritten::all(),
             };
-            (before, self.writer.accepts_equal_keys) = (after, true);
+            before = after;
+            self.writer.accepts_equal_keys = true;
         }
         Err(ToolError::Failed(format!(
             "the cluster's primaries changed during each of {PASSES_MAX} passes, so written keys \
@@ -216,7 +219,8 @@ impl<'a> Restore<'a> {
     fn add_pass(&mut self, is_first: bool, counts: Counts) {
         let done = self.writer.done;
         if is_first {
-            (self.done, self.counts) = (done, counts);
+            self.done = done;
+            self.counts = counts;
             return;
         }
         self.rewritten = self.rewritten.max(done.keys - done.equal);
@@ -265,7 +269,9 @@ impl<'a> Restore<'a> {
     }
 
     fn report(&self) -> Result<(), ToolError> {
-        let (show, done, counts) = (&self.session.show, self.done, self.counts);
+        let show = &self.session.show;
+        let done = self.done;
+        let counts = self.counts;
         for Unsupported { key, type_name, .. } in self.unsupported() {
             show.say(format!("skipped {} ({type_name})", show::escaped(key)));
         }

@@ -106,7 +106,8 @@ impl<'a> Pass<'a> {
     pub(super) fn run(mut self, backup: &Verified) -> Result<Counts, ToolError> {
         self.strays = backup.strays.keys.clone();
         for file in &backup.files {
-            (self.slots, self.stray_slots) = (file.slots.clone(), file.stray_slots.clone());
+            self.slots = file.slots.clone();
+            self.stray_slots = file.stray_slots.clone();
             let read = snapshot::read(open(&file.path)?, file.path.display(), &mut self);
             self.failure.take().map_or(read, Err)?;
         }
@@ -189,7 +190,8 @@ impl<'a> Pass<'a> {
 
     fn flush(&mut self) -> Result<(), ToolError> {
         let checks = std::mem::take(&mut self.checks);
-        let (found, now) = (self.writer.exist(&checks)?, unix_millis());
+        let found = self.writer.exist(&checks)?;
+        let now = unix_millis();
         for (check, exists) in checks.iter().zip(found) {
             let is_expired = check.expiry.is_some_and(|at| at.is_over(now));
             self.counts.missing += u64::from(!exists && !is_expired);

@@ -86,7 +86,8 @@ impl Target {
 
     /// Whether keys may have moved to another shard since `earlier`.
     pub(super) fn has_moved_slots_since(&self, earlier: &Target) -> bool {
-        let (shards, earlier_shards) = (self.shards(), earlier.shards());
+        let shards = self.shards();
+        let earlier_shards = earlier.shards();
         // A primary that has lost a slot and regained it has a new config epoch.
         let has_new_epoch = self.topology.primaries().any(|now| {
             earlier

@@ -29,7 +29,8 @@ fn hash(fields: &[(&str, Option<u64>)]) -> Fingerprint {
 
 /// A merge state after the import has copied these values of one key, one after the other.
 fn copied(values: &[Fingerprint]) -> MergeState {
-    let (mut merge_state, mut target) = (MergeState::new(false), &ABSENT);
+    let mut merge_state = MergeState::new(false);
+    let mut target = &ABSENT;
     for value in values {
         assert_eq!(merge_state.decide(KEY, value, target, NOW), Write);
         merge_state.written(KEY);
@@ -67,7 +68,8 @@ fn expiry_is_not_a_write() {
     assert_eq!(copied(&session).decide(KEY, &text("b"), &ABSENT, NOW), Keep(Origin::Conflict));
 
     let both = [hash(&[("a", None), ("b", Some(1_500_000))])];
-    let (rest, new) = (hash(&[("a", None)]), hash(&[("c", None)]));
+    let rest = hash(&[("a", None)]);
+    let new = hash(&[("c", None)]);
     assert_eq!(copied(&both).decide(KEY, &new, &rest, LATER), Write);
     assert_eq!(copied(&both).decide(KEY, &new, &rest, NOW), Keep(Origin::Conflict));
     assert_eq!(copied(&both).decide(KEY, &new, &ABSENT, LATER), Keep(Origin::Conflict));

@@ -84,7 +84,8 @@ impl Fleet {
     /// Checks a step that a node is about to take. `polled` has the lineages of the other nodes'
     /// logs, as they were when those nodes answered the poll that yielded the step.
     pub(super) fn check_step(&mut self, node: usize, step: &Step, polled: &[Option<u64>]) {
-        let (table, store) = (self.world.machine(node).table(), self.world.stored(node));
+        let table = self.world.machine(node).table();
+        let store = self.world.stored(node);
         match step {
             Step::Found if self.present().into_iter().any(|it| self.knows_rival(it, node)) => {
                 self.fail(&format!("node {node} founds a second cluster"))
@@ -171,7 +172,8 @@ impl Fleet {
     /// as that member stays connected during the ban.
     pub(super) fn check_wrongly_forgotten(&mut self) {
         for (node, at) in std::mem::take(&mut self.wrongly_forgotten) {
-            let (world, store) = (&self.world, self.world.stored(node));
+            let world = &self.world;
+            let store = self.world.stored(node);
             let Some(leader) = store.upstream.filter(|_| self.is_acknowledging(node)) else {
                 continue;
             };
@@ -226,8 +228,10 @@ impl Fleet {
     /// and says so.
     pub fn settle(&mut self) -> bool {
         self.world.heal();
-        (self.hazards, self.world.plane.timing) = (Hazards::default(), Timing::QUICK);
-        let (healed_at, mut unblocked_at) = (self.world.now, self.world.now);
+        self.hazards = Hazards::default();
+        self.world.plane.timing = Timing::QUICK;
+        let healed_at = self.world.now;
+        let mut unblocked_at = self.world.now;
         self.healed_at = healed_at;
         while let Some(flaw) = self.flaw() {
             let loss = self.is_blocked().then(|| self.loss()).flatten();
@@ -302,7 +306,8 @@ impl Fleet {
 
     /// Whether a cache has lost a shard while it shrinks, so that its other shards need all nodes.
     fn lacks_empty_node(&self) -> bool {
-        let (world, owners) = (&self.world, self.owners());
+        let world = &self.world;
+        let owners = self.owners();
         let sizes =
             owners.iter().map(|it| self.shape.shard_size().min(1 + world.replicas_of(*it).len()));
         self.setup.is_cache()
@@ -318,7 +323,9 @@ impl Fleet {
 
     /// How the cluster differs from its desired shape, if it does.
     fn flaw(&self) -> Option<&'static str> {
-        let (world, nodes, owners) = (&self.world, self.present(), self.owners());
+        let world = &self.world;
+        let nodes = self.present();
+        let owners = self.owners();
         let kept = &nodes[..self.shape.nodes().min(nodes.len())];
         let share = Slot::COUNT / usize::from(self.shape.shards);
         let is_complete = |owner: &usize| {
@@ -451,7 +458,8 @@ impl Fleet {
 
     /// Fails if a node sends a command in its next rounds, or if a key is not served.
     pub fn check_rest(&mut self) {
-        let (sent, since) = (self.sent, self.world.now);
+        let sent = self.sent;
+        let since = self.world.now;
         self.world.plane.clients.rate = 1.0;
         self.hosts.iter_mut().for_each(|host| host.driver.rounds = 0);
         while self.present().into_iter().any(|node| self.hosts[node].driver.rounds < 3)

@@ -113,7 +113,9 @@ impl Driver {
 impl Fleet {
     /// Advances a node's round.
     pub(super) fn drive(&mut self, node: usize) {
-        let (now, sim, host) = (self.world.now, &self.world.nodes[node], &mut self.hosts[node]);
+        let now = self.world.now;
+        let sim = &self.world.nodes[node];
+        let host = &mut self.hosts[node];
         let driver = &mut host.driver;
         if driver.incarnation != sim.incarnation {
             *driver = Driver { incarnation: sim.incarnation, started: now, ..Driver::default() };
@@ -155,7 +157,8 @@ impl Fleet {
     fn ask(&mut self, node: usize, all: BTreeSet<String>, is_full: bool) -> Asking {
         self.hosts[node].driver.addresses.clear();
         self.hosts[node].driver.lineages.clear();
-        let (now, is_late) = (self.world.now, self.hazards.late_status);
+        let now = self.world.now;
+        let is_late = self.hazards.late_status;
         let open = all.into_iter().map(|ip| (now + self.latency(is_late, Millis(2400)), ip));
         Asking { poll: Poll::default(), open: open.collect(), until: now + STATUS_LIMIT, is_full }
     }
@@ -187,7 +190,8 @@ impl Fleet {
             match self.listener(ip).filter(|_| now < asking.until) {
                 Some(to) if now < *due || !self.answers(node, to) => return true,
                 Some(to) => {
-                    let (driver, id) = (&mut self.hosts[node].driver, self.world.id(to));
+                    let driver = &mut self.hosts[node].driver;
+                    let id = self.world.id(to);
                     driver.addresses.insert(id, ip.clone());
                     driver.lineages.insert(id, self.world.stored(to).data.lineage());
                     asking.poll.add(ip, self.status(to));
@@ -206,7 +210,9 @@ impl Fleet {
     }
 
     fn decide(&mut self, node: usize, poll: &Poll) -> Phase {
-        let (now, me, driver) = (self.world.now, self.world.id(node), &mut self.hosts[node].driver);
+        let now = self.world.now;
+        let me = self.world.id(node);
+        let driver = &mut self.hosts[node].driver;
         let timeouts =
             Timeouts { replace_after: self.setup.replace_after, node_timeout: NODE_TIMEOUT };
         let decision = driver.pilot.decide(now.since(driver.started), me, poll, timeouts);
@@ -246,8 +252,10 @@ impl Fleet {
             self.world.pause(from, delay);
         }
         self.sent += 1;
-        let (ip, now) = (self.hosts[from].driver.addresses[&order.to].clone(), self.world.now);
-        let (number, due) = (self.sent, now + delay);
+        let ip = self.hosts[from].driver.addresses[&order.to].clone();
+        let now = self.world.now;
+        let number = self.sent;
+        let due = now + delay;
         let others = self.hosts[from].driver.lineages.iter().filter(|it| *it.0 != order.to);
         let polled = others.map(|it| *it.1).collect();
         self.commands.push(Command {
@@ -285,7 +293,8 @@ impl Fleet {
         let Some(to) = self.listener(&command.ip) else {
             return Some(Err("connection refused".to_owned()));
         };
-        let (from, step) = (command.from, &command.order.step);
+        let from = command.from;
+        let step = &command.order.step;
         self.answers(from, to).then_some(())?;
         let reply = self.serve(command, to);
         match &reply {

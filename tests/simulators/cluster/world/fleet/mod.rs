@@ -156,7 +156,8 @@ impl Fleet {
     }
 
     fn start(&mut self, name: usize, ip: String) -> usize {
-        let (world, Setup { has_hostnames, zones, .. }) = (&mut self.world, self.setup);
+        let world = &mut self.world;
+        let Setup { has_hostnames, zones, .. } = self.setup;
         if has_hostnames {
             world.settings.announce_hostname = format!("node-{name}");
         }
@@ -237,7 +238,8 @@ impl Fleet {
     fn delete_stray_keys(&mut self) {
         for node in self.world.running() {
             let table = self.world.machine(node).table();
-            let (me, importing) = (table.me(), table.open().importing.keys().copied().collect());
+            let me = table.me();
+            let importing = table.open().importing.keys().copied().collect();
             let stray: SlotSet = self.world.key_slots(node).union(&importing).without(&me.slots);
             let stray = stray.intersection(&self.world.plane.old_keys);
             let is_advised = self.status(node).local.verdict.reason.contains("--delete-stray-keys");
@@ -288,8 +290,8 @@ impl Fleet {
 
     /// A running node's reply to PEER STATUS.
     fn status(&self, node: usize) -> Status {
-        let (Host { shape, driver, is_disk_full, .. }, store) =
-            (&self.hosts[node], self.world.stored(node));
+        let Host { shape, driver, is_disk_full, .. } = &self.hosts[node];
+        let store = self.world.stored(node);
         let is_linked = store.upstream.is_none() || store.link.iter().any(|link| link.is_up());
         let verdict = driver.verdict(*shape).cloned();
         let local = Local {
