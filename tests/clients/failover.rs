@@ -3,6 +3,7 @@
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, ChildStdout, Command};
 
+use support::formation::{meet, replicate, wait_for_full_sync};
 use support::{
     Kind, TestCluster, TestServer, client_libraries, eventually, forbid_elections, set_node_timeout,
 };
@@ -13,19 +14,10 @@ use crate::clients::{script, start_script};
 pub fn with_replicas() -> (TestCluster, TestCluster) {
     let primaries = TestCluster::start(3);
     let replicas = TestCluster::unjoined(&[Kind::Redpoll; 3]);
-    let meet = format!("CLUSTER MEET 127.0.0.1 {}", primaries.nodes[0].port());
-    for replica in &replicas.nodes {
-        assert!(replica.client().run(&meet).is_ok());
-    }
-    for (primary, replica) in primaries.nodes.iter().zip(&replicas.nodes) {
-        let replicate =
-            format!("CLUSTER REPLICATE {}", primary.client().run("CLUSTER MYID").text());
-        eventually("CLUSTER REPLICATE is accepted", || replica.client().run(&replicate).is_ok());
-    }
-    let is_linked = |node: &TestServer| {
-        node.client().run("INFO replication").text().contains("master_link_status:up")
-    };
-    eventually("replicas are linked", || replicas.nodes.iter().all(is_linked));
+    replicas.nodes.iter().for_each(|replica| meet(replica, &primaries.nodes[0]));
+    let shards = || replicas.nodes.iter().zip(&primaries.nodes);
+    shards().for_each(|(replica, primary)| replicate(replica, primary));
+    shards().for_each(|(replica, primary)| wait_for_full_sync(replica, primary));
     // A complete range has four elements: the first slot, the last slot, the primary, the replica.
     let is_notified = |node: &TestServer| {
         let ranges = node.client().run("CLUSTER SLOTS").items();
@@ -75,12 +67,8 @@ fn cluster_clients_continue_after_a_failover_with_linearizable_reads() {
     let (primaries, mut replicas) = with_replicas();
     // The shard that fails over needs a third member to take writes afterwards.
     let third = TestCluster::unjoined(&[Kind::Redpoll]).nodes.remove(0);
-    for node in primaries.nodes.iter().chain(&replicas.nodes) {
-        assert!(third.client().run(&format!("CLUSTER MEET 127.0.0.1 {}", node.port())).is_ok());
-    }
-    let id = primaries.nodes[1].client().run("CLUSTER MYID").text();
-    let replicate = format!("CLUSTER REPLICATE {id}");
-    eventually("CLUSTER REPLICATE is accepted", || third.client().run(&replicate).is_ok());
+    primaries.nodes.iter().chain(&replicas.nodes).for_each(|node| meet(&third, node));
+    replicate(&third, &primaries.nodes[1]);
     replicas.nodes.push(third);
     let nodes = || primaries.nodes.iter().chain(&replicas.nodes);
     let settings = "min-replicas-to-ack 1 min-replicas-ack-timeout 60000 linearizable-reads yes";
@@ -89,7 +77,7 @@ fn cluster_clients_continue_after_a_failover_with_linearizable_reads() {
         nodes().all(|node| {
             let info = node.client().run("INFO replication").text();
             let lists = |line: &str| line.strip_prefix("shard_members:").map(str::to_owned);
-            let id = node.client().run("CLUSTER MYID").text();
+            let id = node.id();
             info.contains("shard_promise:kept")
                 && info.lines().find_map(lists).is_some_and(|members| members.contains(&id))
         })

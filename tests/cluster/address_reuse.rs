@@ -1,11 +1,10 @@
 //! A replica keeps its data and takes over when another node starts at its dead primary's address.
 
 use support::Kind::{Redis, Redis88, Redpoll, Valkey91};
-use support::{Kind, TestCluster, TestServer, Value, eventually, set_node_timeout};
+use support::{Kind, TestCluster, TestServer, Value, eventually, expect_ok, set_node_timeout};
 
 use crate::cluster::SHORT_NODE_TIMEOUT;
-use crate::cluster::loading::{replica_of, shows};
-use crate::cluster::migration::expect_ok;
+use crate::cluster::loading::shows;
 
 const CLUSTER: &[&str] = &["--cluster-enabled", "yes"];
 const OTHER_NODE: &str = "is not this replica's primary";
@@ -16,7 +15,7 @@ const USER: [&str; 7] = ["--user", "sync", "on", ">secret", "+psync", "+replconf
 fn shard_with_a_key(kind: Kind) -> (TestCluster, TestServer) {
     let cluster = TestCluster::of(&[kind; 3]);
     expect_ok(&cluster.nodes[0], "SET b value");
-    let replica = replica_of(&cluster, 0, Redpoll);
+    let replica = cluster.start_replica(0, Redpoll);
     (cluster, replica)
 }
 

@@ -3,9 +3,10 @@
 
 use redpoll::persist::rdb::dump;
 use support::Kind::{Redpoll, Valkey91};
-use support::{TestCluster, TestServer, Value, eventually, wait_until_up};
+use support::formation::{add_replica, meet};
+use support::{TestCluster, TestServer, Value, eventually, expect_ok, wait_until_up};
 
-use crate::cluster::migration::{await_state, expect_ok, id, migrate};
+use crate::cluster::migration::{await_state, migrate};
 
 /// Changes to a stream with the entries 1 to 6, of which a group has read the first five.
 const STREAM_CHANGES: &[&[&str]] = &[
@@ -125,11 +126,10 @@ fn import_copies_function_libraries_and_migrateslots_does_not() {
 #[test]
 fn a_replica_that_is_named_as_the_target_keeps_its_keys() {
     let cluster = TestCluster::start(1);
-    let (primary, replica) =
-        (&cluster.nodes[0], &crate::cluster::loading::replica_of(&cluster, 0, Redpoll));
+    let (primary, replica) = (&cluster.nodes[0], &cluster.start_replica(0, Redpoll));
     expect_ok(primary, "SET b value");
     eventually("the replica has the key", || run(replica, "DBSIZE").int() == 1);
-    expect_ok(primary, &format!("CLUSTER MIGRATESLOTS SLOTSRANGE 3300 3300 NODE {}", id(replica)));
+    expect_ok(primary, &format!("CLUSTER MIGRATESLOTS SLOTSRANGE 3300 3300 NODE {}", replica.id()));
     await_state(primary, "failed");
     assert_eq!(run(replica, "DBSIZE").int(), 1);
 }
@@ -143,7 +143,7 @@ fn replica_that_syncs_during_a_valkey_import_drops_the_partial_slots_when_promot
     let [source, target] = &[(); 2].map(|()| TestServer::start_kind(Valkey91, &settings));
     expect_ok(source, "CLUSTER ADDSLOTSRANGE 0 8191");
     expect_ok(target, "CLUSTER ADDSLOTSRANGE 8192 16383");
-    expect_ok(source, &format!("CLUSTER MEET 127.0.0.1 {}", target.port()));
+    meet(source, target);
     wait_until_up(&[source, target]);
     expect_ok(source, "SET {b}arriving 1");
     expect_ok(target, "SET {a}own 1");
@@ -153,9 +153,7 @@ fn replica_that_syncs_during_a_valkey_import_drops_the_partial_slots_when_promot
     eventually("the key arrives", || run(target, "CLUSTER COUNTKEYSINSLOT 3300").int() == 1);
     let spare = TestCluster::unjoined(&[Redpoll]);
     let replica = &spare.nodes[0];
-    expect_ok(replica, &format!("CLUSTER MEET 127.0.0.1 {}", target.port()));
-    let replicate = format!("CLUSTER REPLICATE {}", id(target));
-    eventually("the replica knows its primary", || replica.client().run(&replicate).is_ok());
+    add_replica(replica, target);
     let arrived = || replica.client().run("CLUSTER COUNTKEYSINSLOT 3300");
     eventually("the replica has the arriving key", || arrived() == Value::Int(1));
     eventually("the replica has saved the import", || {

@@ -1,8 +1,10 @@
 //! Key-by-key slot migration with failures of the source or the target.
 
 use support::Kind::Redpoll;
+use support::formation::{meet, replicate};
 use support::{
-    TestCluster, TestServer, Value, eventually, redis_cli, set_node_timeout, wait_until_up,
+    TestCluster, TestServer, Value, eventually, expect_ok, redis_cli, set_node_timeout,
+    wait_until_up,
 };
 
 use crate::cluster::SHORT_NODE_TIMEOUT;
@@ -10,41 +12,22 @@ use crate::cluster::SHORT_NODE_TIMEOUT;
 /// A key in slot 3300.
 const KEY: &str = "{b}key";
 
-#[track_caller]
-fn expect_ok(node: &TestServer, command: &str) {
-    let reply = node.client().run(command);
-    assert!(reply.is_ok(), "{command}: {reply}");
-}
-
-fn id(node: &TestServer) -> String {
-    node.client().run("CLUSTER MYID").text()
-}
-
 #[test]
 fn migrated_keys_are_found_after_a_failover_of_source_or_target() {
     for source_dies in [true, false] {
         let mut cluster = TestCluster::start(3);
-        let replica = TestCluster::unjoined(&[Redpoll]).nodes.remove(0);
-        let (source, target) = (&cluster.nodes[0], &cluster.nodes[1]);
-        let primary = if source_dies { source } else { target };
-        expect_ok(&replica, &format!("CLUSTER MEET 127.0.0.1 {}", primary.port()));
-        let replicate = format!("CLUSTER REPLICATE {}", id(primary));
-        eventually("CLUSTER REPLICATE is accepted", || replica.client().run(&replicate).is_ok());
-        eventually("the replica is online", || {
-            primary.client().run("INFO replication").text().contains("state=online")
-        });
         // The replica must know both nodes before it receives the slot's migration state.
-        let all_nodes: Vec<&TestServer> = cluster.nodes.iter().chain([&replica]).collect();
-        wait_until_up(&all_nodes);
+        let replica = cluster.start_replica(usize::from(!source_dies), Redpoll);
+        let (source, target) = (&cluster.nodes[0], &cluster.nodes[1]);
         expect_ok(source, &format!("SET {KEY} value"));
-        expect_ok(target, &format!("CLUSTER SETSLOT 3300 IMPORTING {}", id(source)));
-        expect_ok(source, &format!("CLUSTER SETSLOT 3300 MIGRATING {}", id(target)));
+        expect_ok(target, &format!("CLUSTER SETSLOT 3300 IMPORTING {}", source.id()));
+        expect_ok(source, &format!("CLUSTER SETSLOT 3300 MIGRATING {}", target.id()));
         expect_ok(source, &format!("MIGRATE 127.0.0.1 {} {KEY} 0 60000", target.port()));
         let expected = i64::from(!source_dies);
         eventually("the replica has applied the change", || {
             replica.client().run("DBSIZE") == Value::Int(expected)
         });
-        set_node_timeout(SHORT_NODE_TIMEOUT, all_nodes);
+        set_node_timeout(SHORT_NODE_TIMEOUT, cluster.nodes.iter().chain([&replica]));
 
         cluster.nodes[usize::from(!source_dies)].kill();
         let (source, target) = match source_dies {
@@ -65,8 +48,8 @@ fn migrated_keys_are_found_after_a_failover_of_source_or_target() {
 /// Opens slot 3300 between the first two nodes of a cluster.
 fn open_slot(cluster: &TestCluster) {
     let (source, target) = (&cluster.nodes[0], &cluster.nodes[1]);
-    expect_ok(target, &format!("CLUSTER SETSLOT 3300 IMPORTING {}", id(source)));
-    expect_ok(source, &format!("CLUSTER SETSLOT 3300 MIGRATING {}", id(target)));
+    expect_ok(target, &format!("CLUSTER SETSLOT 3300 IMPORTING {}", source.id()));
+    expect_ok(source, &format!("CLUSTER SETSLOT 3300 MIGRATING {}", target.id()));
 }
 
 /// If the reply to a transfer is lost, both nodes have the key.
@@ -122,18 +105,15 @@ fn new_replica_learns_migrating_and_importing_slots() {
     let (source, target) = (&cluster.nodes[0], &cluster.nodes[1]);
     open_slot(&cluster);
     let replicas = TestCluster::unjoined(&[Redpoll; 2]).nodes;
-    for replica in &replicas {
-        expect_ok(replica, &format!("CLUSTER MEET 127.0.0.1 {}", source.port()));
-    }
+    replicas.iter().for_each(|replica| meet(replica, source));
     // The replicas must know both nodes before they receive the slot's migration state.
     wait_until_up(&cluster.nodes.iter().chain(&replicas).collect::<Vec<_>>());
     for (replica, primary) in replicas.iter().zip([source, target]) {
-        let replicate = format!("CLUSTER REPLICATE {}", id(primary));
-        eventually("CLUSTER REPLICATE is accepted", || replica.client().run(&replicate).is_ok());
+        replicate(replica, primary);
     }
     for (replica, mark) in replicas
         .iter()
-        .zip([format!("[3300->-{}]", id(target)), format!("[3300-<-{}]", id(source))])
+        .zip([format!("[3300->-{}]", target.id()), format!("[3300-<-{}]", source.id())])
     {
         eventually("the replica shows the slot's state", || {
             replica.client().run("CLUSTER NODES").text().contains(&mark)
@@ -147,13 +127,7 @@ fn new_replica_learns_migrating_and_importing_slots() {
 fn ask_redirect_waits_until_replicas_acknowledge_the_deletion() {
     let cluster = TestCluster::start(2);
     let (source, target) = (&cluster.nodes[0], &cluster.nodes[1]);
-    let replica = TestCluster::unjoined(&[Redpoll]).nodes.remove(0);
-    expect_ok(&replica, &format!("CLUSTER MEET 127.0.0.1 {}", source.port()));
-    let replicate = format!("CLUSTER REPLICATE {}", id(source));
-    eventually("CLUSTER REPLICATE is accepted", || replica.client().run(&replicate).is_ok());
-    eventually("the replica is online", || {
-        source.client().run("INFO replication").text().contains("state=online")
-    });
+    let replica = cluster.start_replica(0, Redpoll);
     expect_ok(source, "MSET {b}1 value {b}2 value");
     open_slot(&cluster);
     let migrate = |key: &str| format!("MIGRATE 127.0.0.1 {} {key} 0 60000", target.port());
@@ -180,7 +154,7 @@ fn ask_redirect_waits_until_replicas_acknowledge_the_deletion() {
     }
 
     expect_ok(target, "CONFIG SET min-replicas-to-ack 1");
-    let take = format!("CLUSTER SETSLOT 3300 NODE {}", id(target));
+    let take = format!("CLUSTER SETSLOT 3300 NODE {}", target.id());
     let refused = target.client().run(&format!("{take} TIMEOUT 100"));
     assert!(refused.is_error_of("NOREPLICAS"), "{refused}");
     expect_ok(target, "CONFIG SET min-replicas-to-ack 0");

@@ -1,21 +1,7 @@
 //! The cluster's view of a node that is loading its data.
 
 use support::Kind::Redpoll;
-use support::{Kind, TestCluster, TestServer, eventually, wait_until_up};
-
-use crate::cluster::migration::{expect_ok, id};
-
-/// Starts a replica of a primary of the cluster, and waits until it is in sync and known to all.
-pub fn replica_of(cluster: &TestCluster, primary: usize, kind: Kind) -> TestServer {
-    let (replica, primary) =
-        (TestCluster::unjoined(&[kind]).nodes.remove(0), &cluster.nodes[primary]);
-    expect_ok(&replica, &format!("CLUSTER MEET 127.0.0.1 {}", primary.port()));
-    let replicate = format!("CLUSTER REPLICATE {}", id(primary));
-    eventually("the replica knows its primary", || replica.client().run(&replicate).is_ok());
-    eventually("the replica is in sync", || shows(&replica, "master_link_status:up"));
-    wait_until_up(&cluster.nodes.iter().chain([&replica]).collect::<Vec<_>>());
-    replica
-}
+use support::{TestCluster, TestServer, eventually, expect_ok};
 
 pub fn shows(node: &TestServer, field: &str) -> bool {
     node.client().run("INFO").text().contains(&format!("\n{field}"))
@@ -25,8 +11,8 @@ pub fn shows(node: &TestServer, field: &str) -> bool {
 fn a_replica_that_loads_a_full_sync_describes_the_cluster_and_is_not_offered() {
     let cluster = TestCluster::start(2);
     let (first, second) = (&cluster.nodes[0], &cluster.nodes[1]);
-    let (replica, mut client) = (&replica_of(&cluster, 0, Redpoll), second.client());
-    let name = id(replica);
+    let (replica, mut client) = (&cluster.start_replica(0, Redpoll), second.client());
+    let name = replica.id();
     let is_offered = || second.client().run("CLUSTER SLOTS").to_string().contains(&name);
     expect_ok(first, "SET b value");
     eventually("the replica is offered", is_offered);
@@ -36,7 +22,7 @@ fn a_replica_that_loads_a_full_sync_describes_the_cluster_and_is_not_offered() {
     (0..50).for_each(|key| assert!(client.call(&["SET", &format!("{{a}}{key}"), &value]).is_ok()));
     expect_ok(second, "CONFIG SET rdb-key-save-delay 3000000 rdbcompression no");
     expect_ok(replica, "CONFIG SET repl-diskless-load swapdb");
-    expect_ok(replica, &format!("CLUSTER REPLICATE {}", id(second)));
+    expect_ok(replica, &format!("CLUSTER REPLICATE {}", second.id()));
     eventually("the replica loads", || shows(replica, "loading:1"));
     for question in ["SLOTS", "SHARDS", "NODES", "INFO", "MYID", "MYSHARDID"] {
         let reply = replica.client().run(&format!("CLUSTER {question}"));

@@ -5,21 +5,13 @@ use std::net::{TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use support::Kind::{Redpoll, Valkey91};
+use support::formation::meet;
 use support::{
-    Client, TestCluster, TestServer, Value, eventually, set_node_timeout, wait_until_up,
+    ClusterClient, TestCluster, TestServer, Value, eventually, expect_ok, set_node_timeout,
+    wait_until_up,
 };
 
 use crate::cluster::SHORT_NODE_TIMEOUT;
-
-#[track_caller]
-pub fn expect_ok(node: &TestServer, command: &str) {
-    let reply = node.client().run(command);
-    assert!(reply.is_ok(), "{command}: {reply}");
-}
-
-pub fn id(node: &TestServer) -> String {
-    node.client().run("CLUSTER MYID").text()
-}
 
 /// A field of the newest migration that a node knows of; empty if there is none.
 fn job(node: &TestServer, field: &str) -> String {
@@ -35,7 +27,7 @@ fn job(node: &TestServer, field: &str) -> String {
 
 #[track_caller]
 pub fn migrate(source: &TestServer, slots: &str, target: &TestServer) {
-    expect_ok(source, &format!("CLUSTER MIGRATESLOTS SLOTSRANGE {slots} NODE {}", id(target)));
+    expect_ok(source, &format!("CLUSTER MIGRATESLOTS SLOTSRANGE {slots} NODE {}", target.id()));
 }
 
 #[track_caller]
@@ -46,19 +38,6 @@ pub fn await_state(node: &TestServer, state: &str) {
         last.split(' ').next() == Some(state)
     });
     assert!(is_there, "expected {state}, not {last}");
-}
-
-/// Follows MOVED redirects and returns any other reply.
-fn call_following_redirects(nodes: &[TestServer], at: &mut Client, args: &[&str]) -> Value {
-    loop {
-        let reply = at.call(args);
-        if !reply.is_error_of("MOVED") {
-            return reply;
-        }
-        let text = reply.text();
-        let port: u16 = text.rsplit(':').next().and_then(|port| port.parse().ok()).expect("a port");
-        *at = nodes.iter().find(|node| node.port() == port).expect("a node").client();
-    }
 }
 
 #[test]
@@ -86,18 +65,12 @@ fn all_types_migrate_under_writes_without_client_errors() {
     let stop = AtomicBool::new(false);
     let counted = std::thread::scope(|scope| {
         let writer = scope.spawn(|| {
-            let (mut client, mut count) = (source.client(), 0);
+            let mut client = ClusterClient::without_ask(source.port());
+            let mut count = 0;
             while !stop.load(Ordering::Relaxed) {
                 count += 1;
-                let reply =
-                    call_following_redirects(&cluster.nodes, &mut client, &["INCR", "{b}counter"]);
-                assert_eq!(reply, Value::Int(count));
-                let reply = call_following_redirects(
-                    &cluster.nodes,
-                    &mut client,
-                    &["RPUSH", "{b}log", "entry"],
-                );
-                assert_eq!(reply, Value::Int(count));
+                assert_eq!(client.call(&["INCR", "{b}counter"]), Value::Int(count));
+                assert_eq!(client.call(&["RPUSH", "{b}log", "entry"]), Value::Int(count));
             }
             count
         });
@@ -214,14 +187,11 @@ fn no_acknowledged_write_is_lost_when_source_or_target_is_killed() {
     expect_ok(&cluster.nodes[0], "SET {b}count 1");
     for round in 0..rounds {
         let nodes = &mut cluster.nodes;
-        let mut client = nodes[source].client();
+        let mut client = ClusterClient::without_ask(nodes[source].port());
         migrate(&nodes[source], "3300 3300", &nodes[1 - source]);
         for _ in 0..round * 60 / rounds {
             acknowledged += 1;
-            assert_eq!(
-                call_following_redirects(nodes, &mut client, &["INCR", "{b}count"]),
-                Value::Int(acknowledged)
-            );
+            assert_eq!(client.call(&["INCR", "{b}count"]), Value::Int(acknowledged));
         }
         let victim = &mut nodes[(source + round) % 2];
         victim.kill();
@@ -258,15 +228,8 @@ fn operator_can_pause_and_resume_a_migration() {
 #[test]
 fn replica_of_the_target_drops_failed_imports_and_serves_completed_ones() {
     let cluster = TestCluster::start(3);
-    let mut replica = TestCluster::unjoined(&[Redpoll]).nodes.remove(0);
+    let mut replica = cluster.start_replica(1, Redpoll);
     let (source, target) = (&cluster.nodes[0], &cluster.nodes[1]);
-    expect_ok(&replica, &format!("CLUSTER MEET 127.0.0.1 {}", target.port()));
-    let replicate = format!("CLUSTER REPLICATE {}", id(target));
-    eventually("CLUSTER REPLICATE is accepted", || replica.client().run(&replicate).is_ok());
-    eventually("the replica is online", || {
-        target.client().run("INFO replication").text().contains("state=online")
-    });
-    wait_until_up(&cluster.nodes.iter().chain([&replica]).collect::<Vec<_>>());
     let keys = |node: &TestServer| node.client().run("CLUSTER COUNTKEYSINSLOT 3300");
 
     start_throttled_migration(source, target);
@@ -349,7 +312,7 @@ fn intercept_migration() -> (TestServer, TestServer, TcpStream) {
     );
     let target = TestServer::start(&directives.split_whitespace().collect::<Vec<_>>());
     let source = TestCluster::start(1).nodes.remove(0);
-    expect_ok(&target, &format!("CLUSTER MEET 127.0.0.1 {}", source.port()));
+    meet(&target, &source);
     wait_until_up(&[&source, &target]);
     expect_ok(&source, "CONFIG SET repl-timeout 3600");
     expect_ok(&source, "CONFIG SET cluster-slot-migration-write-pause-timeout 3600000");

@@ -1,15 +1,14 @@
 //! What a shard logs in a manual failover, and how it reacts to a changed `min-replicas-to-ack`.
 
 use support::Kind::Redpoll;
-use support::{TestCluster, Value, eventually};
+use support::{TestCluster, Value, eventually, expect_ok};
 
-use crate::cluster::loading::{replica_of, shows};
-use crate::cluster::migration::expect_ok;
+use crate::cluster::loading::shows;
 
 #[test]
 fn a_clean_failover_logs_one_promotion_and_no_warning() {
     let cluster = TestCluster::start(3);
-    let (primary, replica) = (&cluster.nodes[0], &replica_of(&cluster, 0, Redpoll));
+    let (primary, replica) = (&cluster.nodes[0], &cluster.start_replica(0, Redpoll));
     let before = [primary, replica].map(|node| node.log().len());
     expect_ok(replica, "CLUSTER FAILOVER");
     eventually("the new primary takes writes", || replica.client().run("SET b value").is_ok());
@@ -27,7 +26,7 @@ fn a_clean_failover_logs_one_promotion_and_no_warning() {
 #[test]
 fn replicate_no_one_makes_a_replica_an_empty_primary_of_its_own_shard() {
     let cluster = TestCluster::start(1);
-    let (primary, replica) = (&cluster.nodes[0], &replica_of(&cluster, 0, Redpoll));
+    let (primary, replica) = (&cluster.nodes[0], &cluster.start_replica(0, Redpoll));
     expect_ok(primary, "SET k v");
     eventually("the replica has the key", || replica.client().run("DBSIZE") == Value::Int(1));
     assert!(replica.client().run("CLUSTER REPLICATE NO TWO").is_error());
@@ -38,7 +37,7 @@ fn replicate_no_one_makes_a_replica_an_empty_primary_of_its_own_shard() {
     eventually("it has a shard", || primary.client().run("CLUSTER SHARDS").items().len() == 2);
     assert!(replica.client().run("GET k").is_error_of("MOVED"));
     assert_eq!(primary.client().run("GET k").text(), "v");
-    let id = primary.client().run("CLUSTER MYID").text();
+    let id = primary.id();
     expect_ok(replica, &format!("CLUSTER REPLICATE {id}"));
     eventually("it has the key again", || replica.client().run("DBSIZE") == Value::Int(1));
 }
@@ -46,7 +45,7 @@ fn replicate_no_one_makes_a_replica_an_empty_primary_of_its_own_shard() {
 #[test]
 fn a_manual_failover_lasts_as_long_as_its_timeout_allows() {
     let cluster = TestCluster::start(1);
-    let (primary, replica) = (&cluster.nodes[0], &replica_of(&cluster, 0, Redpoll));
+    let (primary, replica) = (&cluster.nodes[0], &cluster.start_replica(0, Redpoll));
     for node in [primary, replica] {
         expect_ok(node, "CONFIG SET cluster-manual-failover-timeout 900000");
     }
@@ -64,7 +63,7 @@ fn a_manual_failover_lasts_as_long_as_its_timeout_allows() {
 fn config_set_starts_the_guarantee_on_a_connected_replica() {
     for is_primary_first in [true, false] {
         let cluster = TestCluster::start(1);
-        let (primary, replica) = (&cluster.nodes[0], &replica_of(&cluster, 0, Redpoll));
+        let (primary, replica) = (&cluster.nodes[0], &cluster.start_replica(0, Redpoll));
         let order = if is_primary_first { [primary, replica] } else { [replica, primary] };
         for node in order {
             expect_ok(node, "CONFIG SET min-replicas-to-ack 1");

@@ -1,9 +1,8 @@
 //! Nodes restart from the largest `nodes.conf` files that commands can produce.
 
 use support::Kind::Redpoll;
-use support::{TestCluster, TestServer, eventually};
-
-use crate::cluster::migration::{expect_ok, id};
+use support::formation::meet;
+use support::{TestCluster, TestServer, eventually, expect_ok};
 
 /// The config epoch, slots and slot marks on a node's own line of CLUSTER NODES.
 fn own_claims(node: &TestServer) -> String {
@@ -27,8 +26,8 @@ fn scattered_slots_thousands_of_marks_and_the_highest_epoch_survive_restarts() {
     let mut cluster = TestCluster::unjoined(&[Redpoll; 2]);
     let [node, peer] = &mut cluster.nodes[..] else { unreachable!("two nodes") };
     expect_ok(peer, &format!("CLUSTER SET-CONFIG-EPOCH {}", 1u64 << 48));
-    expect_ok(node, &format!("CLUSTER MEET 127.0.0.1 {}", peer.port()));
-    let other = id(peer);
+    meet(node, peer);
+    let other = peer.id();
     eventually("the node has seen the epoch", || {
         node.client().run("CLUSTER INFO").text().contains(&format!("epoch:{}", 1u64 << 48))
     });

@@ -1,6 +1,7 @@
 //! SHUTDOWN FAILOVER and SAFE, also between redpoll, Valkey and Redis.
 
 use support::Kind::{Redis, Redpoll, Valkey91};
+use support::formation::{meet, replicate, wait_until_replicas_known};
 use support::{Kind, TestCluster, TestServer, eventually};
 
 const REFUSED: &str = "ERR Errors trying to SHUTDOWN. Check logs.";
@@ -9,21 +10,13 @@ const REFUSED: &str = "ERR Errors trying to SHUTDOWN. Check logs.";
 fn cluster(primaries: &[Kind], replicas: &[Kind]) -> (Vec<TestServer>, Vec<TestServer>) {
     let primaries = TestCluster::of(primaries).nodes;
     let replicas = TestCluster::unjoined(replicas).nodes;
-    let replicate =
-        format!("CLUSTER REPLICATE {}", primaries[0].client().run("CLUSTER MYID").text());
     for replica in &replicas {
-        for primary in &primaries {
-            let meet = format!("CLUSTER MEET 127.0.0.1 {}", primary.port());
-            assert!(replica.client().run(&meet).is_ok());
-        }
+        primaries.iter().for_each(|primary| meet(replica, primary));
     }
     let all: Vec<&TestServer> = primaries.iter().chain(&replicas).collect();
     support::wait_until_up(&all);
-    replicas.iter().for_each(|replica| assert!(replica.client().run(&replicate).is_ok()));
-    let knows_replicas = |node: &&TestServer| {
-        node.client().run("CLUSTER NODES").text().matches("slave").count() == replicas.len()
-    };
-    eventually("all nodes know the replicas", || all.iter().all(knows_replicas));
+    replicas.iter().for_each(|replica| replicate(replica, &primaries[0]));
+    wait_until_replicas_known(replicas.len(), all);
     let mut client = primaries[0].client();
     assert!(client.run("SET b 1").is_ok());
     let wait = format!("WAIT {} 1000", replicas.len());

@@ -6,10 +6,6 @@ use support::{
     Program, TestCluster, TestServer, binary, eventually, set_node_timeout, wait_until_up,
 };
 
-fn id(node: &TestServer) -> String {
-    node.client().run("CLUSTER MYID").text()
-}
-
 fn has_database_3(node: &TestServer) -> bool {
     node.client().run("INFO keyspace").text().contains("db3:keys=2,")
 }
@@ -31,7 +27,7 @@ fn declared_and_undeclared() -> TestCluster {
 #[test]
 fn declaration_lifts_the_limits_on_keys_and_forbids_migrations() {
     let cluster = declared_and_undeclared();
-    let (mut client, other) = (cluster.nodes[0].client(), id(&cluster.nodes[1]));
+    let (mut client, other) = (cluster.nodes[0].client(), cluster.nodes[1].id());
     let script = "#!lua flags=no-cluster\nreturn redis.call('MSET', 'b', 1, 'c', 2)";
     assert!(client.call(&["EVAL", script, "1", "a"]).is_ok());
     cluster.nodes[0].client().check("SSUBSCRIBE a b => ssubscribe");
@@ -82,7 +78,7 @@ fn declaration_lifts_the_limits_on_keys_and_forbids_migrations() {
 fn node_without_the_declaration_keeps_the_keys_of_database_3() {
     let mut cluster = declared_and_undeclared();
     let [declared, other] = &mut cluster.nodes[..] else { unreachable!() };
-    let (mut writer, first) = (declared.client(), id(declared));
+    let (mut writer, first) = (declared.client(), declared.id());
     writer.check("SELECT 3 => +OK\nSET a 1 => +OK\nCLUSTER RESET => containing keys");
     other.client().check(&format!("CLUSTER REPLICATE {first} => +OK"));
     eventually("the full sync ends", || field(other, "master_link_status") == "up");

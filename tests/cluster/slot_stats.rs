@@ -2,15 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use support::{TestCluster, TestServer, Value, encode, eventually};
+use support::{ClusterClient, TestCluster, TestServer, Value, encode, eventually, expect_ok};
 
 use crate::cluster::KEYS;
-
-#[track_caller]
-fn expect_ok(node: &TestServer, command: &str) {
-    let reply = node.client().run(command);
-    assert!(reply.is_ok(), "{command}: {reply}");
-}
 
 /// The metrics that SLOT-STATS reports for one slot.
 fn slot_metrics(node: &TestServer, slot: usize) -> BTreeMap<String, i64> {
@@ -66,14 +60,10 @@ fn slot_stats_report_the_usage_of_a_slot() {
     }
 
     // The new owner counts from zero.
-    expect_ok(second, "CLUSTER SETSLOT 3300 IMPORTING {id}".replace("{id}", &id(first)).as_str());
-    expect_ok(second, "CLUSTER SETSLOT 3300 NODE {id}".replace("{id}", &id(second)).as_str());
+    expect_ok(second, "CLUSTER SETSLOT 3300 IMPORTING {id}".replace("{id}", &first.id()).as_str());
+    expect_ok(second, "CLUSTER SETSLOT 3300 NODE {id}".replace("{id}", &second.id()).as_str());
     eventually("the second node owns the slot", || slot_metrics(second, 3300)["key-count"] == 0);
     assert_eq!(slot_metrics(second, 3300)["network-bytes-in"], 0);
-}
-
-fn id(node: &TestServer) -> String {
-    node.client().run("CLUSTER MYID").text()
 }
 
 #[test]
@@ -88,18 +78,14 @@ fn clusterscan_finds_the_keys_of_all_shards() {
         }
     }
     expected.sort();
-    let (mut cursor, mut found, mut at) = ("0".to_owned(), Vec::new(), 0);
+    let mut port = cluster.nodes[0].port();
+    let mut cursor = "0".to_owned();
+    let mut found = Vec::new();
     loop {
-        let answer = cluster.nodes[at].client().call(&["CLUSTERSCAN", &cursor, "COUNT", "7"]);
-        if answer.is_error_of("MOVED") {
-            let port = answer.text().rsplit(':').next().map(str::to_owned);
-            at = cluster
-                .ports()
-                .iter()
-                .position(|known| Some(known.to_string()) == port)
-                .expect("known");
-            continue;
-        }
+        // A cursor is valid on any connection.
+        let mut client = ClusterClient::without_ask(port);
+        let answer = client.call(&["CLUSTERSCAN", &cursor, "COUNT", "7"]);
+        port = client.node.port();
         let [next, keys] = <[Value; 2]>::try_from(answer.items()).expect("cursor and keys");
         found.extend(keys.items().iter().map(Value::text));
         cursor = next.text();

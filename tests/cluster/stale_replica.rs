@@ -4,8 +4,7 @@ use support::Kind::{Redis, Redpoll};
 use support::{TestCluster, TestServer, eventually, set_node_timeout};
 
 use crate::cluster::SHORT_NODE_TIMEOUT;
-use crate::cluster::loading::{replica_of, shows};
-use crate::cluster::migration::id;
+use crate::cluster::loading::shows;
 
 /// The config epoch that `observer` shows for a node.
 fn epoch(observer: &TestServer, of: &str) -> String {
@@ -20,8 +19,8 @@ fn redis_voters_elect_a_replica_that_missed_an_epoch() {
         return;
     }
     let mut cluster = TestCluster::of(&[Redpoll, Redis, Redis]);
-    let mut replica = replica_of(&cluster, 0, Redpoll);
-    let name = id(&cluster.nodes[0]);
+    let mut replica = cluster.start_replica(0, Redpoll);
+    let name = cluster.nodes[0].id();
     eventually("all nodes know the replica's role", || {
         let knows = |node: &TestServer| node.client().run("CLUSTER NODES").text().contains("slave");
         cluster.nodes.iter().all(knows)

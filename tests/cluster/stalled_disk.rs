@@ -4,9 +4,9 @@ use std::fs;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use support::formation::{Role, form, wait_for_full_sync};
 use support::{
-    TestCluster, TestServer, Value, encode, eventually, nodes_seen_by, preload, set_node_timeout,
-    wait_until_up,
+    TestCluster, TestServer, Value, encode, nodes_seen_by, preload, set_node_timeout, wait_until_up,
 };
 
 /// The duration of the stall: more than twice the node timeout.
@@ -44,25 +44,15 @@ fn cluster(directory: &Path, still: &Path) -> TestCluster {
     ];
     let start = |_| TestServer::start_under(&["env", &preload, &names], &directives);
     let nodes: Vec<TestServer> = (0..4).map(start).collect();
-    let send = |node: &TestServer, command: &str| {
-        let reply = node.client().run(command);
-        assert!(reply.is_ok(), "{command}: {reply}");
-    };
-    for (index, range) in ["0 5460", "5461 10922", "10923 16383"].iter().enumerate() {
-        send(&nodes[index], &format!("CLUSTER ADDSLOTSRANGE {range}"));
-    }
-    for (index, node) in nodes.iter().enumerate() {
-        send(node, &format!("CLUSTER SET-CONFIG-EPOCH {}", index + 1));
-        send(node, &format!("CLUSTER MEET 127.0.0.1 {}", nodes[0].port()));
-    }
-    let first = nodes[0].client().run("CLUSTER MYID").text();
-    eventually("CLUSTER REPLICATE is accepted", || {
-        nodes[3].client().run(&format!("CLUSTER REPLICATE {first}")).is_ok()
-    });
+    let roles = [
+        Role::Primary(0, 5460),
+        Role::Primary(5461, 10922),
+        Role::Primary(10923, 16383),
+        Role::ReplicaOf(0),
+    ];
+    form(&nodes, &roles);
     wait_until_up(&nodes.iter().collect::<Vec<_>>());
-    eventually("the replica is online", || {
-        nodes[0].client().run("INFO replication").text().contains("state=online")
-    });
+    wait_for_full_sync(&nodes[3], &nodes[0]);
     TestCluster { nodes }
 }
 

@@ -3,20 +3,9 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use support::Kind::{Redis, Redpoll, Valkey91};
-use support::{StopOnDrop, TestCluster, TestServer, Value, eventually};
+use support::{StopOnDrop, TestCluster, TestServer, Value, eventually, expect_ok};
 
 use crate::cluster_tool::{address, done, run};
-
-/// Runs a command that must answer OK.
-#[track_caller]
-pub fn ok(node: &TestServer, command: &str) {
-    let reply = node.client().run(command);
-    assert!(reply.is_ok(), "{command}: {reply}");
-}
-
-pub fn id(node: &TestServer) -> String {
-    node.client().run("CLUSTER MYID").text()
-}
 
 /// The value of a field of INFO replication; empty if there is none.
 pub fn replication(node: &TestServer, field: &str) -> String {
@@ -106,9 +95,9 @@ fn add_node_copies_and_saves_users_without_locking_the_tool_out() {
     let library = "#!lua name=lib\nredis.register_function('f', function() return 7 end)";
     for node in &cluster.nodes {
         assert_eq!(node.client().call(&["FUNCTION", "LOAD", library]).text(), "lib");
-        ok(node, "ACL SETUSER ops on >hunter2 ~* &* +@all");
-        ok(node, "ACL SETUSER app on >app ~a:* +get +fcall (~b:* +set)");
-        ok(node, "ACL SETUSER default off");
+        expect_ok(node, "ACL SETUSER ops on >hunter2 ~* &* +@all");
+        expect_ok(node, "ACL SETUSER app on >app ~a:* +get +fcall (~b:* +set)");
+        expect_ok(node, "ACL SETUSER default off");
     }
     let options = ["--cluster-enabled", "yes", "--aclfile", "users.acl", "--maxmemory", "1gb"];
     // Loading a function is a write, and the new node has no replicas yet.
@@ -211,7 +200,7 @@ fn every_kind_of_member_is_replaced_in_a_shard_with_min_replicas_to_ack() {
     let (nodes, new_nodes) = (cluster.addresses(), spare.addresses());
     let port = cluster.nodes[2].port().to_string();
     let replace = |old: &str, new: &str| run(&["replace-node", old, new, "-p", &port, "--yes"]);
-    let require_ack = |node: &TestServer| ok(node, "CONFIG SET min-replicas-to-ack 1");
+    let require_ack = |node: &TestServer| expect_ok(node, "CONFIG SET min-replicas-to-ack 1");
     [&cluster.nodes[0], &spare.nodes[0]].into_iter().for_each(require_ack);
     done(&["add-node", &new_nodes[0], &nodes[0], "--replica-of", &nodes[0]]);
     eventually("the guarantee starts", || {
@@ -223,7 +212,7 @@ fn every_kind_of_member_is_replaced_in_a_shard_with_min_replicas_to_ack() {
     spare.nodes.iter().for_each(require_ack);
     replace_under_writes(&cluster.nodes[0], &spare.nodes[1]);
     cluster.nodes[0].kill();
-    ok(&spare.nodes[1], "SET {b} kept");
+    expect_ok(&spare.nodes[1], "SET {b} kept");
 
     // A dead replica, a dead primary, and a primary whose replica has already taken over.
     for (old, new, primary) in [(0, 2, 1), (1, 3, 2), (2, 4, 3)] {
@@ -236,7 +225,7 @@ fn every_kind_of_member_is_replaced_in_a_shard_with_min_replicas_to_ack() {
         let (primary, new) = (&spare.nodes[primary], &spare.nodes[new]);
         assert!(!primary.log().contains("GIVE-UP-DATA"), "CLUSTER FORGET is enough");
         assert_eq!(replication(new, "master_port"), primary.port().to_string());
-        assert!(replication(primary, "shard_members").contains(&id(new)));
+        assert!(replication(primary, "shard_members").contains(&new.id()));
         assert_eq!(primary.client().run("SET {b} kept GET").text(), "kept");
     }
     assert!(done(&["info", &nodes[1]]).contains("1 keys in 3 shards of 4 nodes"));

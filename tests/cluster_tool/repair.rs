@@ -1,9 +1,8 @@
 //! `check` and `info` find problems, and `fix` repairs them without losing a key.
 
 use support::Kind::{Redis, Redis88, Redpoll, Valkey91};
-use support::{TestCluster, Value, eventually, set_node_timeout};
+use support::{TestCluster, Value, eventually, expect_ok, set_node_timeout};
 
-use crate::cluster_tool::members::{id, ok};
 use crate::cluster_tool::{done, run};
 
 /// A hash tag of slot 3300, which the first of three nodes owns.
@@ -13,8 +12,7 @@ const TAG: &str = "b";
 fn fix_completes_an_interrupted_migration() {
     let cluster = TestCluster::start(3);
     let nodes = cluster.addresses();
-    let ids: Vec<String> =
-        cluster.nodes.iter().map(|node| node.client().run("CLUSTER MYID").text()).collect();
+    let ids: Vec<String> = cluster.nodes.iter().map(|node| node.id()).collect();
     let send = |node: usize, command: &str| {
         let reply = cluster.nodes[node].client().run(command);
         assert!(reply.is_ok(), "{command}: {reply}");
@@ -85,10 +83,10 @@ fn unsynced_replica_is_an_error_and_is_not_promoted_by_default() {
     let cluster = TestCluster::start(3);
     let spare = TestCluster::unjoined(&[Redpoll]);
     let (nodes, name, replica) = (cluster.addresses(), &spare.addresses()[0], &spare.nodes[0]);
-    ok(&cluster.nodes[0], "SET {b} kept");
+    expect_ok(&cluster.nodes[0], "SET {b} kept");
     done(&["add-node", name, &nodes[0]]);
-    ok(replica, "CONFIG SET masteruser nobody masterauth hunter2");
-    ok(replica, &format!("CLUSTER REPLICATE {}", id(&cluster.nodes[0])));
+    expect_ok(replica, "CONFIG SET masteruser nobody masterauth hunter2");
+    expect_ok(replica, &format!("CLUSTER REPLICATE {}", cluster.nodes[0].id()));
     eventually("INFO says why the link is down", || {
         replica.client().run("INFO replication").text().contains("master_link_down_reason:")
     });
@@ -120,18 +118,18 @@ fn check_reports_differences_between_nodes_but_not_between_products() {
     let cluster = TestCluster::of(&kinds.map(|it| if it.is_installed() { it } else { Redpoll }));
     let nodes = cluster.addresses();
     for node in &cluster.nodes {
-        ok(node, "ACL SETUSER app on >hunter2 ~app:* &news +@read +set -get (~log:* +xadd)");
-        ok(node, "ACL SETUSER ops on >hunter2 ~* +@all -@dangerous +info");
-        ok(node, "ACL SETUSER rw on >hunter2 ~* +@read +@write +@connection");
-        ok(node, "ACL SETUSER viewer on >viewer +cluster +info");
+        expect_ok(node, "ACL SETUSER app on >hunter2 ~app:* &news +@read +set -get (~log:* +xadd)");
+        expect_ok(node, "ACL SETUSER ops on >hunter2 ~* +@all -@dangerous +info");
+        expect_ok(node, "ACL SETUSER rw on >hunter2 ~* +@read +@write +@connection");
+        expect_ok(node, "ACL SETUSER viewer on >viewer +cluster +info");
     }
     let check = done(&["check", &nodes[0], "--json"]);
     let about_nodes = ["setting ", "user ", "not checked"];
     assert!(!about_nodes.iter().any(|text| check.contains(text)), "{check}");
 
-    ok(&cluster.nodes[1], "CONFIG SET maxmemory-policy allkeys-lru masterauth hunter2");
-    ok(&cluster.nodes[2], "ACL SETUSER app >second");
-    ok(&cluster.nodes[3], "ACL SETUSER ops -set");
+    expect_ok(&cluster.nodes[1], "CONFIG SET maxmemory-policy allkeys-lru masterauth hunter2");
+    expect_ok(&cluster.nodes[2], "ACL SETUSER app >second");
+    expect_ok(&cluster.nodes[3], "ACL SETUSER ops -set");
     let library = "#!lua name=lib\nredis.register_function('f', function() return 1 end)";
     assert_eq!(cluster.nodes[0].client().call(&["FUNCTION", "LOAD", library]).text(), "lib");
     let check = done(&["check", &nodes[0]]);

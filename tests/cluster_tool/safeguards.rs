@@ -1,9 +1,9 @@
 //! The tool does not report success, or advise a step, where data would be lost.
 
 use support::Kind::{Redis, Redpoll, Valkey91};
-use support::{TestCluster, TestServer, Value, eventually, set_node_timeout};
+use support::{TestCluster, TestServer, Value, eventually, expect_ok, set_node_timeout};
 
-use crate::cluster_tool::members::{id, ok, replication};
+use crate::cluster_tool::members::replication;
 use crate::cluster_tool::moves::cluster_with;
 use crate::cluster_tool::{address, done, run};
 
@@ -23,21 +23,21 @@ fn replace_node_keeps_the_old_primary_until_the_new_one_is_fit() {
     let (cluster, spare) = (TestCluster::start(3), TestCluster::unjoined(&[Redpoll]));
     let (old, new) = (&cluster.nodes[0], &spare.nodes[0]);
     let replace = ["replace-node", &address(old), &address(new), "--yes"];
-    ok(old, "SET {b} kept");
+    expect_ok(old, "SET {b} kept");
 
-    ok(new, "CONFIG SET min-replicas-to-write 1");
+    expect_ok(new, "CONFIG SET min-replicas-to-write 1");
     fails(&replace, 1, "would refuse all writes");
-    ok(new, "CONFIG SET min-replicas-to-write 0 maxmemory 1 maxmemory-policy allkeys-lru");
+    expect_ok(new, "CONFIG SET min-replicas-to-write 0 maxmemory 1 maxmemory-policy allkeys-lru");
     fails(&replace, 1, "raise its maxmemory");
-    ok(new, "CONFIG SET maxmemory 0");
+    expect_ok(new, "CONFIG SET maxmemory 0");
 
     // A writable replica stands in for one that has missed a command.
-    ok(new, "CONFIG SET replica-read-only no");
-    ok(new, "FLUSHALL");
+    expect_ok(new, "CONFIG SET replica-read-only no");
+    expect_ok(new, "FLUSHALL");
     fails(&replace, 1, "lacks 1 keys");
     assert_eq!(old.client().run("GET {b}").text(), "kept");
 
-    ok(old, "SET {b} again");
+    expect_ok(old, "SET {b} again");
     done(&replace);
     assert_eq!((keys(old), keys(new)), (0, 1));
 }
@@ -49,17 +49,17 @@ fn replica_that_synced_with_another_node_is_not_promoted() {
     }
     let mut cluster = TestCluster::of(&[Redis, Redpoll, Redpoll]);
     let spare = TestCluster::unjoined(&[Redis]);
-    let (nodes, replica, old) = (cluster.addresses(), &spare.nodes[0], id(&cluster.nodes[0]));
-    ok(&cluster.nodes[0], "CONFIG SET repl-diskless-sync-delay 0");
-    ok(&cluster.nodes[0], "SET {b} lost");
-    ok(replica, "CONFIG SET cluster-replica-no-failover yes");
+    let (nodes, replica, old) = (cluster.addresses(), &spare.nodes[0], cluster.nodes[0].id());
+    expect_ok(&cluster.nodes[0], "CONFIG SET repl-diskless-sync-delay 0");
+    expect_ok(&cluster.nodes[0], "SET {b} lost");
+    expect_ok(replica, "CONFIG SET cluster-replica-no-failover yes");
     done(&["add-node", &address(replica), &nodes[1], "--replica-of", &nodes[0]]);
     let node = &mut cluster.nodes[0];
     node.kill();
     std::fs::remove_file(node.directory().join("nodes.conf")).expect("the node's identity");
     let _ = std::fs::remove_file(node.directory().join("dump.rdb"));
     node.restart();
-    ok(node, "CONFIG SET repl-diskless-sync-delay 0");
+    expect_ok(node, "CONFIG SET repl-diskless-sync-delay 0");
     eventually("the replica syncs with the empty node", || {
         replica.client().run("DBSIZE") == Value::Int(0)
             && replication(replica, "master_link_status") == "up"
@@ -76,7 +76,7 @@ fn shard_without_a_quorum_is_diagnosed_and_repaired_only_by_giving_up_data() {
     let (mut cluster, mut spare) = (TestCluster::start(3), TestCluster::unjoined(&[Redpoll; 3]));
     let (nodes, new_nodes) = (cluster.addresses(), spare.addresses());
     for node in spare.nodes.iter().chain(&cluster.nodes[..1]) {
-        ok(node, "CONFIG SET min-replicas-to-ack 1");
+        expect_ok(node, "CONFIG SET min-replicas-to-ack 1");
     }
     for replica in &new_nodes[..2] {
         done(&["add-node", replica, &nodes[0], "--replica-of", &nodes[0]]);
@@ -104,9 +104,9 @@ fn guaranteed_cluster() -> (TestCluster, TestCluster) {
     let (cluster, spare) = (TestCluster::start(3), TestCluster::unjoined(&[Redpoll; 2]));
     for (primary, replica) in cluster.nodes.iter().zip(&spare.nodes) {
         for node in [primary, replica] {
-            ok(node, "CONFIG SET min-replicas-to-ack 1 min-replicas-ack-timeout 0");
+            expect_ok(node, "CONFIG SET min-replicas-to-ack 1 min-replicas-ack-timeout 0");
         }
-        done(&["add-node", &address(replica), &address(primary), "--replica-of", &id(primary)]);
+        done(&["add-node", &address(replica), &address(primary), "--replica-of", &primary.id()]);
     }
     eventually("both shards have the guarantee", || {
         cluster.nodes[..2].iter().all(|node| replication(node, "shard_problem") == "none")
@@ -117,11 +117,14 @@ fn guaranteed_cluster() -> (TestCluster, TestCluster) {
 #[test]
 fn slots_released_to_a_lost_shard_are_taken_back_only_on_request() {
     let (mut cluster, mut spare) = guaranteed_cluster();
-    let (entry, target) = (address(&cluster.nodes[0]), id(&cluster.nodes[1]));
-    ok(&cluster.nodes[0], "SET {b} kept");
+    let (entry, target) = (address(&cluster.nodes[0]), cluster.nodes[1].id());
+    expect_ok(&cluster.nodes[0], "SET {b} kept");
     // The source does not grant the slot to the target until its replica has the release entry.
     spare.nodes[0].pause();
-    ok(&cluster.nodes[0], &format!("CLUSTER MIGRATESLOTS SLOTSRANGE 3300 3300 NODE {target}"));
+    expect_ok(
+        &cluster.nodes[0],
+        &format!("CLUSTER MIGRATESLOTS SLOTSRANGE 3300 3300 NODE {target}"),
+    );
     eventually("the source has released the slot", || {
         cluster.nodes[0].client().run("CLUSTER INFO").text().contains("cluster_slots_released")
     });
@@ -161,8 +164,8 @@ fn shard_whose_members_run_without_their_data_is_repaired_only_on_request() {
 fn restarted_replica_of_a_lost_primary_is_promoted_with_its_snapshot() {
     let (mut cluster, mut spare) = guaranteed_cluster();
     let (entry, replica) = (address(&cluster.nodes[2]), &mut spare.nodes[0]);
-    ok(&cluster.nodes[0], "SET {b} kept");
-    ok(replica, "SAVE");
+    expect_ok(&cluster.nodes[0], "SET {b} kept");
+    expect_ok(replica, "SAVE");
     replica.kill();
     cluster.nodes[0].kill();
     replica.restart();
@@ -183,17 +186,17 @@ fn recovering_replica_with_more_data_is_preferred_to_an_intact_one() {
     let mut stale = TestCluster::unjoined(&[Redpoll]);
     let (entry, primary) = (address(&cluster.nodes[2]), &mut cluster.nodes[0]);
     let (stale, recent) = (&mut stale.nodes[0], &mut spare.nodes[0]);
-    ok(stale, "CONFIG SET min-replicas-to-ack 1");
-    done(&["add-node", &address(stale), &address(primary), "--replica-of", &id(primary)]);
+    expect_ok(stale, "CONFIG SET min-replicas-to-ack 1");
+    done(&["add-node", &address(stale), &address(primary), "--replica-of", &primary.id()]);
     eventually("the shard has three members", || {
         replication(stale, "shard_members").split(',').count() == 3
             && replication(stale, "shard_problem") == "none"
     });
     // A wrong password keeps this replica intact but behind.
-    ok(stale, "CONFIG SET masteruser nobody masterauth wrong");
+    expect_ok(stale, "CONFIG SET masteruser nobody masterauth wrong");
     stale.client().run("CLIENT KILL TYPE master");
-    ok(primary, "SET {b} kept");
-    ok(recent, "SAVE");
+    expect_ok(primary, "SET {b} kept");
+    expect_ok(recent, "SAVE");
     recent.kill();
     primary.kill();
     recent.restart();
@@ -212,7 +215,7 @@ fn two_dead_members_of_three_are_replaced_in_turn() {
     let (mut cluster, mut spare) = (TestCluster::start(3), TestCluster::unjoined(&[Redpoll; 4]));
     let (nodes, new_nodes) = (cluster.addresses(), spare.addresses());
     for node in spare.nodes.iter().chain(&cluster.nodes[..1]) {
-        ok(node, "CONFIG SET min-replicas-to-ack 2");
+        expect_ok(node, "CONFIG SET min-replicas-to-ack 2");
     }
     for replica in &new_nodes[..2] {
         done(&["add-node", replica, &nodes[0], "--replica-of", &nodes[0]]);
@@ -220,7 +223,7 @@ fn two_dead_members_of_three_are_replaced_in_turn() {
     eventually("the shard has the guarantee", || {
         spare.nodes[..2].iter().all(|node| replication(node, "shard_problem") == "none")
     });
-    ok(&cluster.nodes[0], "SET {b} kept");
+    expect_ok(&cluster.nodes[0], "SET {b} kept");
     spare.nodes[0].kill();
     cluster.nodes[0].kill();
     set_node_timeout(2000, cluster.nodes.iter().chain(&spare.nodes));
@@ -237,12 +240,12 @@ fn two_dead_members_of_three_are_replaced_in_turn() {
 fn drained_primary_without_the_setting_does_not_weaken_its_target() {
     let (cluster, _spare) = guaranteed_cluster();
     let (target, source) = (&cluster.nodes[0], &cluster.nodes[2]);
-    ok(source, "CONFIG SET cluster-allow-replica-migration yes");
+    expect_ok(source, "CONFIG SET cluster-allow-replica-migration yes");
     let output = done(&[
         "reshard",
         &address(target),
         "--to",
-        &id(target),
+        &target.id(),
         "--range",
         "10922-16383",
         "--yes",
@@ -258,13 +261,13 @@ fn drained_primary_without_the_setting_does_not_weaken_its_target() {
 fn last_replica_is_removed_and_check_names_the_remedy() {
     let (cluster, spare) = guaranteed_cluster();
     let (primary, replica) = (&cluster.nodes[0], &spare.nodes[0]);
-    ok(primary, "SET {b} kept");
+    expect_ok(primary, "SET {b} kept");
     let (entry, name) = (address(primary), address(replica));
     assert!(done(&["del-node", &entry, &name, "--yes"]).contains("will take no writes"));
-    assert_eq!(replication(primary, "shard_members"), id(primary));
+    assert_eq!(replication(primary, "shard_members"), primary.id());
     fails(&["check", &entry], 3, "add a replica");
     // The other nodes refuse a forgotten ID for a minute.
-    ok(replica, "CLUSTER RESET HARD");
+    expect_ok(replica, "CLUSTER RESET HARD");
     done(&["add-node", &name, &entry, "--replica-of", &entry]);
     assert_eq!(primary.client().run("SET {b} again GET").text(), "kept");
 }
@@ -277,15 +280,15 @@ fn check_finds_stranded_keys_and_del_node_finishes_started_migrations() {
     let (entry, name) = (address(owner), address(other));
     done(&["add-node", &name, &entry]);
     let open = |from: &TestServer, to: &TestServer| {
-        ok(to, &format!("CLUSTER SETSLOT 3300 IMPORTING {}", id(from)));
-        ok(from, &format!("CLUSTER SETSLOT 3300 MIGRATING {}", id(to)));
+        expect_ok(to, &format!("CLUSTER SETSLOT 3300 IMPORTING {}", from.id()));
+        expect_ok(from, &format!("CLUSTER SETSLOT 3300 MIGRATING {}", to.id()));
     };
-    ok(owner, "SET {b} kept");
+    expect_ok(owner, "SET {b} kept");
     open(owner, other);
-    ok(owner, &format!("MIGRATE 127.0.0.1 {} {{b}} 0 60000", other.port()));
+    expect_ok(owner, &format!("MIGRATE 127.0.0.1 {} {{b}} 0 60000", other.port()));
     fails(&["del-node", &entry, &name, "--yes"], 3, "slots are migrating to");
     for node in [owner, other] {
-        ok(node, "CLUSTER SETSLOT 3300 STABLE");
+        expect_ok(node, "CLUSTER SETSLOT 3300 STABLE");
     }
     fails(&["check", &entry], 3, "1 keys that clients cannot reach");
     done(&["fix", &entry, "--yes"]);
@@ -310,7 +313,7 @@ fn keys_do_not_move_if_the_databases_in_use_are_unknown() {
     let reshard = ["reshard", &from, "--to", &to, "--range", "3300", "--protocol", "classic", "-y"];
     for denied in ["-info -select", "-config"] {
         for node in &nodes {
-            ok(node, &format!("ACL SETUSER default {denied}"));
+            expect_ok(node, &format!("ACL SETUSER default {denied}"));
         }
         fails(&reshard, 1, "may have several databases");
     }
@@ -324,9 +327,9 @@ fn reshard_closes_a_slot_whose_source_missed_the_ownership_change() {
     }
     let cluster = TestCluster::of(&[Redis; 3]);
     let (nodes, from, to) = (cluster.addresses(), &cluster.nodes[0], &cluster.nodes[2]);
-    ok(to, &format!("CLUSTER SETSLOT 0 IMPORTING {}", id(from)));
-    ok(from, &format!("CLUSTER SETSLOT 0 MIGRATING {}", id(to)));
-    ok(to, &format!("CLUSTER SETSLOT 0 NODE {}", id(to)));
+    expect_ok(to, &format!("CLUSTER SETSLOT 0 IMPORTING {}", from.id()));
+    expect_ok(from, &format!("CLUSTER SETSLOT 0 MIGRATING {}", to.id()));
+    expect_ok(to, &format!("CLUSTER SETSLOT 0 NODE {}", to.id()));
     eventually("gossip tells the source", || {
         from.client().run("CLUSTER NODES").text().contains(" connected 1-")
     });

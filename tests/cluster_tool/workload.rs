@@ -1,7 +1,6 @@
 //! Seeded writers that know every acknowledged value, and disturbances of a cluster.
 
 use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
@@ -9,83 +8,48 @@ use std::thread::JoinHandle;
 
 use parking_lot::{Mutex, MutexGuard};
 use redpoll::base::{Rng, Slot};
-use support::{Client, Kind, TestCluster, TestServer, Value, eventually, nodes_seen_by};
+use support::formation::{meet, replicate};
+use support::{ClusterClient, Kind, TestCluster, TestServer, Value, eventually, nodes_seen_by};
 
 /// The writers use this many hash tags, so each slot that moves has several keys.
 const TAGS: usize = 8;
 const WRITERS: usize = 2;
 
-/// A client that follows redirects and retries through failovers. Commands must be idempotent.
-pub struct ClusterClient {
+/// The errors after which a [`RetryingClient`] repeats a command, as it does if a connection fails.
+const RETRIED: [&str; 6] = ["MOVED", "ASK", "TRYAGAIN", "CLUSTERDOWN", "LOADING", "READONLY"];
+
+/// A client that retries through failovers. Commands must be idempotent.
+pub struct RetryingClient {
     ports: Vec<u16>,
-    connections: BTreeMap<u16, Client>,
-    owners: BTreeMap<Slot, u16>,
+    client: ClusterClient,
 }
 
-impl ClusterClient {
+impl RetryingClient {
     /// `ports` are the nodes of a cluster, or one standalone server.
-    pub fn new(ports: &[u16]) -> ClusterClient {
-        ClusterClient {
-            ports: ports.to_vec(),
-            connections: BTreeMap::new(),
-            owners: BTreeMap::new(),
-        }
+    pub fn new(ports: &[u16]) -> RetryingClient {
+        let mut client = ClusterClient::new(ports[0]);
+        client.redirects_max = 3;
+        RetryingClient { ports: ports.to_vec(), client }
     }
 
-    /// Runs a command whose key directly follows the command name.
     #[track_caller]
     pub fn call<A: AsRef<[u8]>>(&mut self, command: &[A]) -> Value {
-        let (slot, mut reply) = (Slot::of(command[1].as_ref()), None);
+        let mut reply = None;
         eventually("the cluster serves a key", || {
-            let (mut port, mut asking) = (*self.owners.get(&slot).unwrap_or(&self.ports[0]), false);
-            for _ in 0..4 {
-                let answer = self.try_call(port, asking, command);
-                let error = answer.as_ref().filter(|it| it.is_error()).map(Value::text);
-                let tokens: Vec<&str> = error.as_deref().unwrap_or("").split([' ', ':']).collect();
-                match tokens[..] {
-                    [kind @ ("ASK" | "MOVED"), .., to] => {
-                        (port, asking) = (to.parse().expect("a port"), kind == "ASK");
-                        self.owners.extend((!asking).then_some((slot, port)));
-                    }
-                    ["TRYAGAIN" | "CLUSTERDOWN" | "LOADING" | "READONLY", ..] => return false,
-                    _ if answer.is_none() => {
-                        self.owners.remove(&slot);
-                        self.ports.rotate_left(1);
-                        return false;
-                    }
-                    _ => {
-                        reply = answer;
-                        return true;
-                    }
-                }
+            reply = self.client.try_call(command).ok();
+            if reply.is_none() {
+                self.ports.rotate_left(1);
+                self.client.node.set_port(self.ports[0]);
             }
-            false
+            reply.as_ref().is_some_and(|it| !RETRIED.iter().any(|code| it.is_error_of(code)))
         });
         reply.expect("a reply")
     }
 
-    /// [`ClusterClient::call`] with the arguments of one line.
+    /// [`RetryingClient::call`] with the arguments of one line.
     #[track_caller]
     pub fn run(&mut self, line: &str) -> Value {
         self.call(&line.split(' ').collect::<Vec<_>>())
-    }
-
-    fn try_call<A: AsRef<[u8]>>(
-        &mut self,
-        port: u16,
-        asking: bool,
-        command: &[A],
-    ) -> Option<Value> {
-        let client = match self.connections.entry(port) {
-            Entry::Occupied(entry) => entry.into_mut(),
-            Entry::Vacant(entry) => entry.insert(Client::try_connect(port).ok()?),
-        };
-        let is_ready = !asking || client.try_call(&["ASKING"]).is_ok();
-        let reply = is_ready.then(|| client.try_call(command).ok()).flatten();
-        if reply.is_none() {
-            self.connections.remove(&port);
-        }
-        reply
     }
 }
 
@@ -124,7 +88,7 @@ impl Writers {
         let (shared, mut rng) = (Arc::new(Shared::default()), Rng::from_seed(seed));
         let start = |writer: usize| {
             let (shared, mut rng, mut client) =
-                (shared.clone(), rng.fork(), ClusterClient::new(ports));
+                (shared.clone(), rng.fork(), RetryingClient::new(ports));
             let name = |key| format!("{prefix}{{{}}}{key}", key / WRITERS % TAGS);
             let keys: Vec<String> = (writer..keys).step_by(WRITERS).map(name).collect();
             keys.iter().for_each(|key| shared.write(writer, &mut client, key, false));
@@ -169,7 +133,7 @@ impl Shared {
         self.clock.fetch_add(1, SeqCst)
     }
 
-    fn write(&self, writer: usize, client: &mut ClusterClient, key: &str, deletes: bool) {
+    fn write(&self, writer: usize, client: &mut RetryingClient, key: &str, deletes: bool) {
         let mut history = self.histories[writer].lock();
         let sent = self.tick();
         let value = (!deletes).then(|| format!("{key}@{sent}"));
@@ -188,7 +152,7 @@ impl History {
     /// Returns the number of keys that exist.
     #[track_caller]
     pub fn assert_state_within(&self, window: RangeInclusive<Moment>, ports: &[u16]) -> i64 {
-        let (mut client, mut existing) = (ClusterClient::new(ports), 0);
+        let (mut client, mut existing) = (RetryingClient::new(ports), 0);
         for (key, writes) in &self.0 {
             let first = writes.iter().rposition(|write| write.acknowledged < *window.start());
             let possible = writes[first.unwrap_or(0)..].iter().filter(|it| it.sent < *window.end());
@@ -232,13 +196,11 @@ pub struct Shards {
 impl Shards {
     pub fn start(kind: Kind) -> Shards {
         let mut cluster = TestCluster::of(&[kind; 3]);
-        cluster.nodes.append(&mut TestCluster::unjoined(&[kind]).nodes);
-        let (primary, replica) = (&cluster.nodes[0], &cluster.nodes[3]);
-        for node in &cluster.nodes[..3] {
-            ok(replica, &format!("CLUSTER MEET 127.0.0.1 {}", node.port()));
-        }
+        let replica = TestCluster::unjoined(&[kind]).nodes.remove(0);
+        cluster.nodes.iter().for_each(|node| meet(&replica, node));
+        cluster.nodes.push(replica);
         cluster.wait_until_up();
-        ok(replica, &format!("CLUSTER REPLICATE {}", id(primary)));
+        replicate(&cluster.nodes[3], &cluster.nodes[0]);
         let shards = Shards { cluster, primaries: [0, 1, 2], replica: 3 };
         shards.await_replica();
         shards
@@ -329,10 +291,6 @@ pub fn ok(node: &TestServer, command: &str) {
     assert!(!reply.is_error(), "{command}: {reply}");
 }
 
-pub fn id(node: &TestServer) -> String {
-    node.client().run("CLUSTER MYID").text()
-}
-
 /// The port of a slot's owner in the view of `node`.
 fn owner_port(node: &TestServer, slot: u16) -> Option<u16> {
     let contains = |range: &String| {
@@ -349,8 +307,8 @@ pub fn owns(node: &TestServer, slot: u16) -> bool {
 
 /// Starts a key-by-key migration.
 pub fn open_slot(slot: u16, from: &TestServer, to: &TestServer) {
-    ok(to, &format!("CLUSTER SETSLOT {slot} IMPORTING {}", id(from)));
-    ok(from, &format!("CLUSTER SETSLOT {slot} MIGRATING {}", id(to)));
+    ok(to, &format!("CLUSTER SETSLOT {slot} IMPORTING {}", from.id()));
+    ok(from, &format!("CLUSTER SETSLOT {slot} MIGRATING {}", to.id()));
 }
 
 /// Moves up to `count` keys of an open slot; returns how many it found.
@@ -369,7 +327,7 @@ pub fn migrate_keys(slot: u16, from: &TestServer, to: &TestServer, count: usize)
 
 /// Ends a key-by-key migration whose keys have all moved.
 pub fn close_slot(slot: u16, from: &TestServer, to: &TestServer) {
-    let command = format!("CLUSTER SETSLOT {slot} NODE {}", id(to));
+    let command = format!("CLUSTER SETSLOT {slot} NODE {}", to.id());
     ok(to, &command);
     ok(from, &command);
 }
@@ -377,7 +335,7 @@ pub fn close_slot(slot: u16, from: &TestServer, to: &TestServer) {
 fn move_atomically(slot: u16, from: &TestServer, to: &TestServer) {
     let (node, command) = match from.kind() {
         Kind::Redis88 => (to, format!("CLUSTER MIGRATION IMPORT {slot} {slot}")),
-        _ => (from, format!("CLUSTER MIGRATESLOTS SLOTSRANGE {slot} {slot} NODE {}", id(to))),
+        _ => (from, format!("CLUSTER MIGRATESLOTS SLOTSRANGE {slot} {slot} NODE {}", to.id())),
     };
     // The command is refused while this or an earlier migration runs. It restarts a failed one.
     eventually("the slot has moved", || {

@@ -1,5 +1,6 @@
 //! The nodes under test: a primary with an AOF, its replica, and a target for MIGRATE.
 
+use support::formation::add_replica;
 use support::{
     Client, Contents, DEFAULT_TIMEOUT, TestServer, Value, call_pipelined, contents_without,
     differences, eventually, until,
@@ -49,15 +50,12 @@ impl Nodes {
         let replica = TestServer::start(&settings);
         let primary = TestServer::start(&[&settings[..], &["--appendonly", "yes"]].concat());
         let (mut client, mut of_replica) = (primary.client(), replica.client());
-        let address = format!("127.0.0.1 {}", primary.port());
         if mode == Mode::Cluster {
             expect_ok(&mut client, "CLUSTER ADDSLOTSRANGE 0 16383");
-            expect_ok(&mut of_replica, &format!("CLUSTER MEET {address}"));
-            let replicate = format!("CLUSTER REPLICATE {}", client.run("CLUSTER MYID").text());
-            eventually("the replica knows its primary", || of_replica.run(&replicate).is_ok());
+            add_replica(&replica, &primary);
             support::wait_until_up(&[&primary, &replica]);
         } else {
-            expect_ok(&mut of_replica, &format!("REPLICAOF {address}"));
+            expect_ok(&mut of_replica, &format!("REPLICAOF 127.0.0.1 {}", primary.port()));
         }
         eventually("the replica is online", || info(&mut of_replica, "master_link_status") == "up");
         expect_ok(&mut client, "DEBUG SET-ACTIVE-EXPIRE 0");

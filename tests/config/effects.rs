@@ -5,6 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixDatagram;
 
 use support::Kind::Redpoll;
+use support::formation::{add_replica, wait_until_replicas_known};
 use support::{
     Client, DEFAULT_TIMEOUT, TestCluster, TestServer, eventually, free_port, may_unshare,
     nodes_seen_by, set_node_timeout, wait_until_up,
@@ -196,7 +197,7 @@ fn a_forgotten_node_is_blacklisted_for_the_configured_time() {
     // FORGET of an unknown node succeeds only while it is blacklisted.
     for (ttl, is_blacklisted) in [(0, false), (i64::MAX, true)] {
         let mut other = TestCluster::unjoined(&[Redpoll]).nodes.remove(0);
-        let id = other.client().run("CLUSTER MYID").text();
+        let id = other.id();
         ok(&mut client, &format!("CLUSTER MEET 127.0.0.1 {}", other.port()));
         eventually("they have met", || nodes_seen_by(node).iter().any(|it| it.id == id));
         other.kill();
@@ -243,17 +244,11 @@ fn a_replica_migrates_only_above_the_barrier() {
     let cluster = TestCluster::start(2);
     let mut replicas = TestCluster::unjoined(&[Redpoll; 3]).nodes;
     for (replica, primary) in replicas.iter().zip([0, 0, 1].map(|index| &cluster.nodes[index])) {
-        let replicate =
-            format!("CLUSTER REPLICATE {}", primary.client().run("CLUSTER MYID").text());
-        ok(&mut replica.client(), &format!("CLUSTER MEET 127.0.0.1 {}", primary.port()));
-        eventually("the replica joins", || replica.client().run(&replicate).is_ok());
+        add_replica(replica, primary);
     }
     let all: Vec<_> = cluster.nodes.iter().chain(&replicas).collect();
     wait_until_up(&all);
-    eventually("all nodes know the replicas", || {
-        let replicas = |node| nodes_seen_by(node).iter().filter(|it| it.has_flag("slave")).count();
-        all.iter().all(|node| replicas(node) == 3)
-    });
+    wait_until_replicas_known(3, all.iter().copied());
     support::forbid_elections(&replicas);
     set_node_timeout(3000, all);
     let mut lost = replicas.pop().expect("the second primary's replica");

@@ -6,7 +6,8 @@ use std::io;
 use redpoll::base::Slot;
 use redpoll::commands::{Registered, Table};
 use redpoll::spec::{Flags, Route};
-use support::{Client, Oracle, TestCluster, TestServer, Value, eventually, gateway, shards};
+use support::formation::{add_replica, wait_for_full_sync};
+use support::{Client, Oracle, TestCluster, TestServer, Value, gateway, shards};
 
 use crate::differential::pair::Pair;
 
@@ -30,10 +31,8 @@ pub fn on_replica(oracle: Oracle) -> Option<Pair> {
         shards::directives(&[shards::SINGLE, &plain, &DEBUG, &["--worker-threads", "1"]].concat());
     let [primary, replica] = [(); 2].map(|()| gateway::node(&directives));
     assert!(primary.client().run("CLUSTER ADDSLOTSRANGE 0 16383").is_ok());
-    let (mut client, id) = (replica.client(), primary.client().run("CLUSTER MYID").text());
-    assert!(client.run(&format!("CLUSTER MEET 127.0.0.1 {}", primary.port())).is_ok());
-    eventually("it knows the primary", || client.call(&["CLUSTER", "REPLICATE", &id]).is_ok());
-    eventually("it is linked", || shards::field(&replica, "master_link_status") == "up");
+    add_replica(&replica, &primary);
+    wait_for_full_sync(&replica, &primary);
     support::wait_until_up(&[&primary, &replica]);
     let mut pair = Pair::of(oracle, reference, replica);
     pair.cluster = Some(Cluster { others: vec![primary], tag: None });
@@ -73,9 +72,11 @@ impl Endpoint {
     /// Sends a request through `client`, or to every node if the gateway refuses the command.
     /// Returns the first reply.
     pub fn call<A: AsRef<[u8]>>(&self, client: &mut Client, args: &[A]) -> io::Result<Value> {
-        if !self.is_for_nodes(args) {
-            return client.try_call(args);
-        }
+        if self.is_for_nodes(args) { self.call_nodes(args) } else { client.try_call(args) }
+    }
+
+    /// Sends a request to every node, and returns the first reply.
+    pub fn call_nodes<A: AsRef<[u8]>>(&self, args: &[A]) -> io::Result<Value> {
         let replies = self.nodes.iter().map(|port| Client::try_connect(*port)?.try_call(args));
         Ok(replies.collect::<io::Result<Vec<_>>>()?.remove(0))
     }

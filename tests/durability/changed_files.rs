@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use support::{TestServer, eventually};
+use support::formation::add_replica;
+use support::{TestServer, eventually, expect_ok};
 
 use super::cluster::{has_fsync_mark, info};
 use super::restarts::restarts_intact;
@@ -19,11 +20,8 @@ fn shard(persistence: &str) -> [TestServer; 2] {
          --cluster-enabled yes --cluster-node-timeout 30000 --worker-threads 1 {persistence}"
     );
     let nodes = [(); 2].map(|()| TestServer::start(&directives.split(' ').collect::<Vec<_>>()));
-    let [mut primary, mut replica] = nodes.each_ref().map(TestServer::client);
-    assert!(primary.run("CLUSTER ADDSLOTSRANGE 0 16383").is_ok());
-    assert!(replica.run(&format!("CLUSTER MEET 127.0.0.1 {}", nodes[0].port())).is_ok());
-    let replicate = format!("CLUSTER REPLICATE {}", primary.run("CLUSTER MYID").text());
-    eventually("CLUSTER REPLICATE is accepted", || replica.run(&replicate).is_ok());
+    expect_ok(&nodes[0], "CLUSTER ADDSLOTSRANGE 0 16383");
+    add_replica(&nodes[1], &nodes[0]);
     eventually("both are members", || info(&nodes[0], "shard_members").contains(','));
     for node in &nodes {
         eventually("the member is intact", || {

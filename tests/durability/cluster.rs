@@ -1,5 +1,6 @@
 //! A test cluster in which one shard has the durability guarantee.
 
+use support::formation::{Role, form};
 use support::{DEFAULT_TIMEOUT, TestServer, Value, eventually, until};
 
 pub const NODE_TIMEOUT: u64 = 1000;
@@ -33,11 +34,6 @@ pub fn member_directives(more: &[&str]) -> Vec<String> {
     voter_directives().into_iter().chain(added).collect()
 }
 
-fn expect_ok(node: &TestServer, command: &str) {
-    let reply = node.client().run(command);
-    assert!(reply.is_ok(), "{command}: {reply}");
-}
-
 impl Cluster {
     pub fn start(more: &[&str]) -> Cluster {
         let start = |directives: Vec<String>| {
@@ -50,24 +46,10 @@ impl Cluster {
     /// Joins new nodes into a cluster. The shard's first node becomes its primary.
     pub fn join(shard: Vec<TestServer>, voters: Vec<TestServer>) -> Cluster {
         let cluster = Cluster { shard, voters };
-        let first = &cluster.shard[0];
-        expect_ok(first, "CLUSTER ADDSLOTSRANGE 0 16381");
-        expect_ok(&cluster.voters[0], "CLUSTER ADDSLOTS 16382");
-        expect_ok(&cluster.voters[1], "CLUSTER ADDSLOTS 16383");
-        for (epoch, node) in (1..).zip(cluster.nodes()) {
-            expect_ok(node, &format!("CLUSTER SET-CONFIG-EPOCH {epoch}"));
-        }
-        let first = first.address();
-        for node in cluster.nodes().skip(1) {
-            expect_ok(node, &format!("CLUSTER MEET {} {}", first.ip(), first.port()));
-        }
-        let id = cluster.shard[0].client().run("CLUSTER MYID").text();
-        for replica in &cluster.shard[1..] {
-            let replicate = format!("CLUSTER REPLICATE {id}");
-            eventually("CLUSTER REPLICATE is accepted", || {
-                replica.client().run(&replicate).is_ok()
-            });
-        }
+        let mut roles = vec![Role::Primary(0, 16381)];
+        roles.resize(cluster.shard.len(), Role::ReplicaOf(0));
+        roles.extend([Role::Primary(16382, 16382), Role::Primary(16383, 16383)]);
+        form(cluster.nodes(), &roles);
         // Only the first node could introduce the others, and a test may kill it at once.
         let known = format!("cluster_known_nodes:{}\r", cluster.nodes().count());
         for node in cluster.nodes() {

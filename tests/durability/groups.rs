@@ -1,15 +1,12 @@
 //! Nodes that join, leave and replace each other in shards of real nodes.
 
+use support::formation::{meet, replicate};
 use support::{TestServer, Value, eventually};
 
 use super::cluster::{Cluster, info, member_directives, voter_directives};
 
 pub fn start(directives: Vec<String>) -> TestServer {
     TestServer::start(&directives.iter().map(String::as_str).collect::<Vec<_>>())
-}
-
-pub fn id(node: &TestServer) -> String {
-    node.client().run("CLUSTER MYID").text()
 }
 
 pub fn eventually_ok(node: &TestServer, command: &str) {
@@ -34,9 +31,9 @@ fn shard_of_two() -> Cluster {
 /// A new node of the cluster, with `min-replicas-to-ack` set.
 fn add_node(cluster: &Cluster, primary: Option<&TestServer>) -> TestServer {
     let node = start(member_directives(&[]));
-    eventually_ok(&node, &format!("CLUSTER MEET 127.0.0.1 {}", cluster.voters[0].port()));
+    meet(&node, &cluster.voters[0]);
     if let Some(primary) = primary {
-        eventually_ok(&node, &format!("CLUSTER REPLICATE {}", id(primary)));
+        replicate(&node, primary);
     }
     node
 }
@@ -44,7 +41,7 @@ fn add_node(cluster: &Cluster, primary: Option<&TestServer>) -> TestServer {
 #[test]
 fn shard_of_two_writes_again_after_its_lost_member_is_forgotten() {
     let mut cluster = shard_of_two();
-    let lost = id(&cluster.shard[1]);
+    let lost = cluster.shard[1].id();
     cluster.shard[1].kill();
     let primary = &cluster.shard[0];
     let new = add_node(&cluster, Some(primary));
@@ -66,7 +63,7 @@ fn shard_of_two_writes_again_after_its_lost_member_is_forgotten() {
 fn member_leaves_only_when_its_primary_confirms_and_is_then_replaced() {
     let cluster = shard_of_two();
     let [primary, replica] = &cluster.shard[..] else { unreachable!() };
-    let leave = format!("CLUSTER REPLICATE {}", id(&cluster.voters[0]));
+    let leave = format!("CLUSTER REPLICATE {}", cluster.voters[0].id());
     eventually_ok(replica, "CONFIG SET cluster-replica-no-failover yes");
     primary.pause();
     assert!(replica.client().run(&leave).to_string().contains("CLUSTER RESET"));
@@ -96,7 +93,7 @@ fn member_becomes_an_empty_primary_only_when_its_primary_confirms() {
     assert_ne!(info(replica, "shard_group"), group);
     // The primary may have replaced this member by now, and adds only a promotable replica.
     eventually_ok(replica, "CONFIG SET cluster-replica-no-failover no");
-    eventually_ok(replica, &format!("CLUSTER REPLICATE {}", id(primary)));
+    eventually_ok(replica, &format!("CLUSTER REPLICATE {}", primary.id()));
     eventually_ok(primary, "SET b 2");
 }
 
@@ -115,7 +112,7 @@ fn shard_without_slots_fails_over_and_dissolves() {
     wait_for(&first, "shard_problem", "none");
     assert_eq!(info(&first, "shard_group"), group);
 
-    eventually_ok(&second, &format!("CLUSTER REPLICATE {}", id(&cluster.shard[0])));
+    eventually_ok(&second, &format!("CLUSTER REPLICATE {}", cluster.shard[0].id()));
     let group = info(&cluster.shard[0], "shard_group");
     [&first, &second].into_iter().for_each(|node| wait_for(node, "shard_group", &group));
 }
@@ -159,7 +156,7 @@ fn primary_does_not_campaign_against_its_successor_in_a_manual_failover() {
     // The successor gets its shard votes, and then waits for failover votes.
     cluster.voters.iter().for_each(TestServer::pause);
     eventually_ok(new, "CLUSTER FAILOVER");
-    let successor = id(new);
+    let successor = new.id();
     let has_voted = || info(old, "shard_term").ends_with(&successor);
     eventually("the primary has voted", has_voted);
     // A vote alone keeps a member from campaigning for up to 1.5 s.
@@ -176,7 +173,7 @@ fn primary_that_was_elected_again_hands_over_to_another_replica_at_once() {
     let shard = (0..3).map(|_| start(member_directives(&slow))).collect();
     let cluster = Cluster::join(shard, vec![voter(), voter()]);
     let is_primary = |at: usize| {
-        let name = id(&cluster.shard[at]);
+        let name = cluster.shard[at].id();
         let knows = |node: &TestServer| {
             let nodes = node.client().run("CLUSTER NODES").text();
             nodes.lines().any(|line| line.starts_with(&name) && line.ends_with(" 0-16381"))

@@ -4,7 +4,7 @@ use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::process::Command;
 
-use support::{Client, Kind, TestServer, Value, encode, eventually};
+use support::{Client, Kind, TestServer, Value, encode, eventually, expect_ok};
 
 use crate::durability::cluster::{Cluster, ask, info, member_directives, voter_directives};
 use crate::durability::slot_transfer::add_shard;
@@ -13,15 +13,6 @@ use crate::durability::slot_transfer::add_shard;
 const LONG_NODE_TIMEOUT: &[&str] = &["--cluster-node-timeout", "3000"];
 /// For tests in which no node fails.
 const NO_FAILOVER: &[&str] = &["--cluster-node-timeout", "30000"];
-
-fn id(node: &TestServer) -> String {
-    node.client().run("CLUSTER MYID").text()
-}
-
-fn expect_ok(node: &TestServer, command: &str) {
-    let reply = node.client().run(command);
-    assert!(reply.is_ok(), "{command}: {reply}");
-}
 
 /// As [`Cluster::start`], but the voters get the directives too.
 fn start_cluster(directives: &[&str]) -> Cluster {
@@ -65,8 +56,8 @@ fn open_slot(cluster: &Cluster, target: &TestServer, tag: &str) -> usize {
     let at = cluster.primary().expect("the shard has a primary");
     let source = &cluster.shard[at];
     let slot = source.client().call(&["CLUSTER", "KEYSLOT", tag]).int();
-    expect_ok(target, &format!("CLUSTER SETSLOT {slot} IMPORTING {}", id(source)));
-    expect_ok(source, &format!("CLUSTER SETSLOT {slot} MIGRATING {}", id(target)));
+    expect_ok(target, &format!("CLUSTER SETSLOT {slot} IMPORTING {}", source.id()));
+    expect_ok(source, &format!("CLUSTER SETSLOT {slot} MIGRATING {}", target.id()));
     at
 }
 
@@ -326,7 +317,7 @@ fn slot_with_an_unresolved_key_moves_after_a_failover_of_its_target() {
     let mut target = new.remove(0);
     let source = primary(&cluster);
     // A shard without slots has no automatic failover.
-    expect_ok(source, &format!("CLUSTER MIGRATESLOTS SLOTSRANGE 1 9 NODE {}", id(&target)));
+    expect_ok(source, &format!("CLUSTER MIGRATESLOTS SLOTSRANGE 1 9 NODE {}", target.id()));
     eventually("all nodes know the target's slots", || {
         let knows = |node: &TestServer| node.client().run("CLUSTER NODES").text().contains(" 1-9");
         let is_done = |node: &TestServer| {
@@ -342,7 +333,7 @@ fn slot_with_an_unresolved_key_moves_after_a_failover_of_its_target() {
     migrate(&target, "b");
     migrate(&target, "c");
     leave_unresolved(source, &target, "{tag}:a");
-    let assign = |to: &TestServer| format!("CLUSTER SETSLOT {slot} NODE {}", id(to));
+    let assign = |to: &TestServer| format!("CLUSTER SETSLOT {slot} NODE {}", to.id());
     for node in [&target, source] {
         let reply = node.client().run(&assign(&target));
         assert!(reply.to_string().contains("still hold"), "{reply}");
@@ -390,7 +381,7 @@ fn redis_cli_reshards_to_redpoll_and_to_redis() {
             };
             cluster.nodes().all(has_all) && cli(&["check"]).status.success()
         });
-        let (from, to) = (id(source), id(target));
+        let (from, to) = (source.id(), target.id());
         let nodes = ["--cluster-from", &from, "--cluster-to", &to];
         let output =
             cli(&[&["reshard", "--cluster-slots", "1", "--cluster-yes"], &nodes[..]].concat());

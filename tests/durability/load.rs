@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use fastrand::Rng;
 use parking_lot::{Mutex, MutexGuard};
-use support::{Client, StopOnDrop, Value, until};
+use support::{ClusterClient, DEFAULT_TIMEOUT, StopOnDrop, Value, until};
 
 /// A generator with a seed that no other client of this run has.
 fn next_rng() -> Rng {
@@ -30,21 +30,18 @@ const READERS: usize = 2;
 const PAUSE: Duration = Duration::from_millis(10);
 /// A client gives up on a reply after this time while faults are injected.
 const REPLY_TIMEOUT: Duration = Duration::from_millis(700);
-/// The reply timeout without faults. `Router::ask` also retries a command for this long.
-const QUIET_TIMEOUT: Duration = support::DEFAULT_TIMEOUT;
-const REDIRECTS_MAX: usize = 4;
+const REDIRECTS_MAX: usize = 3;
 
 pub fn tag(number: usize) -> String {
     format!("{{t{number}}}")
 }
 
 /// A client of a cluster or of a replication group. It keeps sending to the node that last replied,
-/// so it also reaches primaries that have been deposed.
+/// so it also reaches primaries that have been deposed. It forgives every error.
 pub struct Router {
     nodes: Vec<SocketAddr>,
     routes: BTreeMap<usize, SocketAddr>,
-    connections: BTreeMap<SocketAddr, Client>,
-    timeout: Duration,
+    client: ClusterClient,
     rng: Rng,
     /// The latest failure, for messages.
     failure: String,
@@ -52,62 +49,47 @@ pub struct Router {
 
 impl Router {
     pub fn new(nodes: &[SocketAddr]) -> Router {
-        let (routes, connections, failure) = Default::default();
-        let (nodes, rng) = (nodes.to_vec(), next_rng());
-        Router { nodes, routes, connections, timeout: QUIET_TIMEOUT, rng, failure }
-    }
-
-    pub fn impatient(self) -> Router {
-        Router { timeout: REPLY_TIMEOUT, ..self }
-    }
-
-    fn send(&mut self, node: SocketAddr, args: &[&str], is_asking: bool) -> std::io::Result<Value> {
-        let mut client = match self.connections.remove(&node) {
-            Some(client) => client,
-            None => Client::try_connect_to(node)?,
-        };
-        client.set_read_limit(self.timeout);
-        if is_asking {
-            client.try_call(&["ASKING"])?;
+        let mut client = ClusterClient::new(nodes[0].port());
+        client.redirects_max = REDIRECTS_MAX;
+        Router {
+            nodes: nodes.to_vec(),
+            routes: BTreeMap::new(),
+            client,
+            rng: next_rng(),
+            failure: String::new(),
         }
-        let reply = client.try_call(args)?;
-        self.connections.insert(node, client);
-        Ok(reply)
+    }
+
+    pub fn impatient(mut self) -> Router {
+        self.client.read_limit = REPLY_TIMEOUT;
+        self
     }
 
     /// Runs a command on the keys of a tag, at most once. Returns the reply and its sender, or
     /// `None` if the outcome is unknown.
     pub fn attempt(&mut self, tag: usize, args: &[&str]) -> Option<(Value, SocketAddr)> {
         let any = self.nodes[self.rng.usize(..self.nodes.len())];
-        let (mut node, mut is_asking) = (*self.routes.entry(tag).or_insert(any), false);
-        for _ in 0..REDIRECTS_MAX {
-            let reply = match self.send(node, args, is_asking) {
-                Ok(reply) if !reply.is_error() => return Some((reply, node)),
-                Ok(reply) => reply,
-                Err(error) => {
-                    self.failure = format!("{node}: {error}");
-                    break;
-                }
-            };
-            self.failure = format!("{node}: {reply}");
-            is_asking = reply.is_error_of("ASK ");
-            let target = self.failure.rsplit(' ').next().and_then(|text| text.parse().ok());
-            match target.filter(|_| is_asking || reply.is_error_of("MOVED ")) {
-                Some(target) => node = target,
-                None => break,
+        self.client.node = self.routes.remove(&tag).unwrap_or(any);
+        let mut sender = self.client.node;
+        let replies = self.client.exchange(|client, node| {
+            sender = node;
+            Ok(vec![client.try_call(args)?])
+        });
+        self.failure = match replies.map(|mut replies| replies.remove(0)) {
+            Ok(reply) if !reply.is_error() => {
+                self.routes.insert(tag, self.client.node);
+                return Some((reply, sender));
             }
-            if !is_asking {
-                self.routes.insert(tag, node);
-            }
-        }
-        self.routes.remove(&tag);
+            Ok(reply) => format!("{sender}: {reply}"),
+            Err(error) => error.to_string(),
+        };
         None
     }
 
     /// Retries a command until it succeeds.
     pub fn ask(&mut self, tag: usize, args: &[&str]) -> (Value, SocketAddr) {
         let mut reply = None;
-        until(QUIET_TIMEOUT, || {
+        until(DEFAULT_TIMEOUT, || {
             reply = self.attempt(tag, args);
             reply.is_some()
         });

@@ -2,10 +2,11 @@
 
 use std::process::Command;
 
+use support::formation::add_replica;
 use support::{Kind, TestCluster, TestSentinel, TestServer, eventually};
 
 use crate::durability::cluster::{Cluster, info, member_directives, voter_directives};
-use crate::durability::groups::{eventually_ok, id, start, wait_for};
+use crate::durability::groups::{eventually_ok, start, wait_for};
 
 /// Waits until `cluster check` exits with `code` and prints `text`.
 fn wait_for_check(node: &TestServer, code: i32, text: &str) {
@@ -68,8 +69,7 @@ fn node_without_slots_and_replicas_is_unassigned() {
     wait_for(node, "shard_problem", "too-few-replicas");
     eventually_ok(node, "CLUSTER DELSLOTS 0");
     wait_for(node, "shard_problem", "unassigned");
-    eventually_ok(replica, &format!("CLUSTER MEET 127.0.0.1 {}", node.port()));
-    eventually_ok(replica, &format!("CLUSTER REPLICATE {}", id(node)));
+    add_replica(replica, node);
     wait_for(node, "shard_problem", "too-few-replicas");
 }
 

@@ -2,21 +2,13 @@
 
 use std::process::Command;
 
-use support::{Kind, TestServer, Value, eventually};
+use support::formation::{meet, replicate};
+use support::{Kind, TestServer, Value, eventually, expect_ok};
 
 use crate::durability::cluster::{Cluster, ask, info, member_directives};
 
 /// The hash tag of slot 0.
 const TAG: &str = "{06S}";
-
-fn id(node: &TestServer) -> String {
-    node.client().run("CLUSTER MYID").text()
-}
-
-fn expect_ok(node: &TestServer, command: &str) {
-    let reply = node.client().run(command);
-    assert!(reply.is_ok(), "{command}: {reply}");
-}
 
 fn cluster_info(node: &TestServer) -> String {
     node.client().run("CLUSTER INFO").text()
@@ -35,14 +27,11 @@ pub fn add_shard(cluster: Cluster, more: &[&str]) -> (Cluster, Vec<TestServer>) 
     for node in &new {
         // A handshake may time out on a loaded machine.
         eventually("the cluster knows the new node", || {
-            expect_ok(node, &format!("CLUSTER MEET 127.0.0.1 {}", cluster.shard[0].port()));
-            cluster.shard[0].client().run("CLUSTER NODES").text().contains(&id(node))
+            meet(node, &cluster.shard[0]);
+            cluster.shard[0].client().run("CLUSTER NODES").text().contains(&node.id())
         });
     }
-    let replicate = format!("CLUSTER REPLICATE {}", id(&new[0]));
-    for replica in &new[1..] {
-        eventually("the replica joins", || replica.client().run(&replicate).is_ok());
-    }
+    new[1..].iter().for_each(|replica| replicate(replica, &new[0]));
     cluster.wait_until_guaranteed();
     eventually("the new shard has three members", || {
         info(&new[0], "shard_promise") == "kept"
@@ -61,7 +50,7 @@ pub fn add_shard(cluster: Cluster, more: &[&str]) -> (Cluster, Vec<TestServer>) 
 }
 
 fn migrate(source: &TestServer, target: &TestServer) {
-    expect_ok(source, &format!("CLUSTER MIGRATESLOTS SLOTSRANGE 0 9 NODE {}", id(target)));
+    expect_ok(source, &format!("CLUSTER MIGRATESLOTS SLOTSRANGE 0 9 NODE {}", target.id()));
 }
 
 /// Increments the key on whichever of the nodes serves it, and returns that node and the value.
@@ -106,7 +95,7 @@ fn slots_survive_failovers_in_a_new_shard_and_on_the_way_back() {
     let report = source.client().run("CLUSTER GETSLOTMIGRATIONS").to_string();
     assert!(report.contains("outside_guarantee"), "{report}");
 
-    let (from, to) = (id(source), id(target));
+    let (from, to) = (source.id(), target.id());
     expect_ok(target, &format!("CLUSTER SETSLOT 0 IMPORTING {from}"));
     expect_ok(source, &format!("CLUSTER SETSLOT 0 MIGRATING {to}"));
     let node = format!("CLUSTER SETSLOT 0 NODE {to}");
@@ -121,7 +110,7 @@ fn slots_survive_failovers_in_a_new_shard_and_on_the_way_back() {
 fn stock_tool_reshards_between_shards_with_the_guarantee() {
     let (cluster, new) = two_shards();
     let source = &cluster.shard[cluster.primary().expect("a primary")];
-    let (address, from, to) = (source.address().to_string(), id(source), id(&new[0]));
+    let (address, from, to) = (source.address().to_string(), source.id(), new[0].id());
     let output = Command::new(Kind::Redis.program("cli"))
         .args(["--cluster", "reshard", &address, "--cluster-from", &from, "--cluster-to", &to])
         .args(["--cluster-slots", "20", "--cluster-yes"])

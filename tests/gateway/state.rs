@@ -1,6 +1,7 @@
 //! The state that a client builds on its connection. After a failover, a migration or a lost link,
 //! each kind either survives, or the connection closes.
 
+use support::formation::meet;
 use support::gateway::{self, client};
 use support::shards::{SINGLE, wait_until_guaranteed};
 use support::{Client, TestServer, eventually};
@@ -147,7 +148,7 @@ fn script_runs_on_every_shard_until_it_is_flushed() {
     let mut cluster = gateway::primaries(&[]);
     // A node without slots, whose gateway keeps scripts too.
     let extra = gateway::node(&["--cluster-enabled", "yes"]);
-    extra.client().check(&format!("CLUSTER MEET 127.0.0.1 {} => +OK", cluster.nodes[0].port()));
+    meet(&extra, &cluster.nodes[0]);
     cluster.nodes.push(extra);
     cluster.wait_until_up();
     let nodes = &cluster.nodes;

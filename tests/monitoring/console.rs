@@ -6,7 +6,7 @@ use std::process::Command;
 use redpoll::tools::cluster::overview::model::{Level, Mode, Node, Overview};
 use support::{
     Kind, TestCluster, TestSentinel, TestServer, encode, eventually, free_port, nodes_seen_by,
-    program_exists, tls, wait_until_up,
+    program_exists, tls,
 };
 
 use crate::monitoring::exposition::Metrics;
@@ -15,14 +15,7 @@ use crate::monitoring::http::{self, Reply};
 /// A cluster of primaries, followed by one replica of the first.
 pub fn cluster_with_replica(kind: Kind, primaries: usize) -> TestCluster {
     let mut cluster = TestCluster::of(&vec![kind; primaries]);
-    let replica = TestCluster::unjoined(&[kind]).nodes.remove(0);
-    run(&replica, &format!("CLUSTER MEET 127.0.0.1 {}", cluster.nodes[0].port()));
-    cluster.nodes.push(replica);
-    wait_until_up(&cluster.nodes.iter().collect::<Vec<_>>());
-    let id = cluster.nodes[0].client().run("CLUSTER MYID").text();
-    let replica = &cluster.nodes[primaries];
-    run(replica, &format!("CLUSTER REPLICATE {id}"));
-    eventually("the replica is in sync", || info(replica).contains("master_link_status:up"));
+    cluster.nodes.push(cluster.start_replica(0, kind));
     cluster
 }
 

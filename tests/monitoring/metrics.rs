@@ -2,7 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use support::{Client, TestCluster, TestServer, encode, eventually, until};
+use support::formation::add_replica;
+use support::{Client, TestCluster, TestServer, encode, eventually, expect_ok, until};
 
 use crate::monitoring::exposition::Metrics;
 use crate::monitoring::http::{enable, get, start};
@@ -111,7 +112,7 @@ fn migrations_show_on_both_nodes() {
     let cluster = TestCluster::start(2);
     let [source, target] = [0, 1].map(|index| enable(&cluster.nodes[index]));
     let (mut client, value) = (cluster.nodes[0].client(), "x".repeat(10_000));
-    let id = cluster.nodes[1].client().run("CLUSTER MYID").text();
+    let id = cluster.nodes[1].id();
     (0..100).for_each(|key| assert!(client.run(&format!("SET {{b}}{key} {value}")).is_ok()));
     assert!(client.run("CONFIG SET cluster-migration-max-rate 1000").is_ok());
     assert!(client.run(&format!("CLUSTER MIGRATESLOTS SLOTSRANGE 3300 3301 NODE {id}")).is_ok());
@@ -133,14 +134,11 @@ fn shard_state_shows_the_guarantee() {
     let cluster = ["--cluster-enabled", "yes", "--repl-diskless-sync-delay", "0"];
     let directives = [&cluster[..], &["--min-replicas-to-ack", "1"]].concat();
     let ((primary, port), replica) = (start(&directives), TestServer::start(&directives));
-    let (mut client, mut other) = (primary.client(), replica.client());
-    assert!(client.run("CLUSTER ADDSLOTSRANGE 0 16383").is_ok());
+    expect_ok(&primary, "CLUSTER ADDSLOTSRANGE 0 16383");
     let kept = || Metrics::scrape(port).get("shard_guarantee{state=\"kept\"}");
     eventually("the guarantee is configured", || kept() == Some(0.0));
     eventually("a problem shows", || Metrics::scrape(port).sum("shard_problem") == 1.0);
-    assert!(other.run(&format!("CLUSTER MEET 127.0.0.1 {}", primary.port())).is_ok());
-    let replicate = format!("CLUSTER REPLICATE {}", client.run("CLUSTER MYID").text());
-    eventually("the replica knows the primary", || other.run(&replicate).is_ok());
+    add_replica(&replica, &primary);
     eventually("the guarantee is active", || {
         kept() == Some(1.0) && Metrics::scrape(port).value("shard_members") == 2.0
     });

@@ -5,6 +5,7 @@ use std::fs;
 use std::path::Path;
 
 use serde_json::Value as Json;
+use support::formation::add_replica;
 use support::gateway::SECRET;
 use support::{
     Kind, Program, TestCluster, TestSentinel, TestServer, eventually, free_port, run_to_end, tls,
@@ -29,14 +30,12 @@ impl Deployment {
         let _plain = tls::disable();
         let cluster = TestCluster::unjoined(&[Kind::Redpoll; 2]);
         let (server, http) = start(&["--enable-debug-command", "yes", "--appendonly", "yes"]);
-        let (mut primary, mut replica) = (cluster.nodes[0].client(), cluster.nodes[1].client());
+        let mut primary = cluster.nodes[0].client();
         let mut ports: Vec<_> = cluster.nodes.iter().map(|it| (it.port(), enable(it))).collect();
         let gateway = format!("cluster-secret-alternate {SECRET} gateway-port {}", free_port());
         assert!(primary.run(&format!("CONFIG SET {gateway}")).is_ok());
         assert!(primary.run("CLUSTER ADDSLOTSRANGE 0 16383").is_ok());
-        assert!(replica.run(&format!("CLUSTER MEET 127.0.0.1 {}", ports[0].0)).is_ok());
-        let replicate = format!("CLUSTER REPLICATE {}", primary.run("CLUSTER MYID").text());
-        eventually("the replica knows the primary", || replica.run(&replicate).is_ok());
+        add_replica(&cluster.nodes[1], &cluster.nodes[0]);
         let sentinel_http = free_port();
         let lines =
             format!("http-port {sentinel_http}\nsentinel monitor m 127.0.0.1 {} 1", server.port());

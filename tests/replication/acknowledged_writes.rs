@@ -1,9 +1,9 @@
 //! Writes that wait for replica acknowledgements, and the events that end the wait.
 
 use support::Kind::Redpoll;
-use support::{TestServer, eventually};
+use support::{TestServer, eventually, expect_ok};
 
-use crate::replication::nodes::{expect_ok, info, replicate_from, start, wait_until_in_sync};
+use crate::replication::nodes::{info, replicate_from, start, wait_until_in_sync};
 
 const REFUSAL: &str = "NOACK The write was applied on the primary, but not \
      acknowledged by min-replicas-to-ack replicas within min-replicas-ack-timeout";

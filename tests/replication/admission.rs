@@ -4,10 +4,10 @@
 use std::time::Duration;
 
 use support::Kind::{Redis, Redpoll};
-use support::{Client, Kind, eventually, is_usual_reference, until};
+use support::{Client, Kind, eventually, expect_ok, is_usual_reference, until};
 
 use crate::replication::nodes::{
-    expect_ok, info, replicate_from, start, wait_until_in_sync, wait_until_linked,
+    info, replicate_from, start, wait_until_in_sync, wait_until_linked,
 };
 use crate::replication::proxy::Proxy;
 

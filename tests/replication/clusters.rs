@@ -3,9 +3,10 @@
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 use support::Kind::{Redis, Redpoll};
+use support::formation::{add_replica, wait_until_replicas_known};
 use support::{
-    Client, Kind, StopOnDrop, TestCluster, TestServer, Value, eventually, forbid_elections,
-    nodes_seen_by, set_node_timeout, wait_until_up,
+    ClusterClient, Kind, StopOnDrop, TestCluster, TestServer, Value, eventually, forbid_elections,
+    set_node_timeout, wait_until_up,
 };
 
 use crate::replication::nodes::{info, wait_until_in_sync};
@@ -16,22 +17,11 @@ const KEY: &str = "b";
 /// Three redpoll primaries, and a replica of each kind for the first.
 fn cluster() -> (TestCluster, Vec<TestServer>) {
     let cluster = TestCluster::start(3);
-    let more = TestCluster::unjoined(&[Redpoll, Redis]);
+    let replicas = TestCluster::unjoined(&[Redpoll, Redis]).nodes;
     let first = &cluster.nodes[0];
-    let id = first.client().run("CLUSTER MYID").text();
-    let replicas = more.nodes;
-    for replica in &replicas {
-        let meet = format!("CLUSTER MEET 127.0.0.1 {}", first.port());
-        assert!(replica.client().run(&meet).is_ok());
-        let replicate = format!("CLUSTER REPLICATE {id}");
-        eventually("CLUSTER REPLICATE is accepted", || replica.client().run(&replicate).is_ok());
-    }
+    replicas.iter().for_each(|replica| add_replica(replica, first));
     wait_until_in_sync(first, &replicas.iter().collect::<Vec<_>>());
-    let all_nodes = |node: &TestServer| {
-        let views = nodes_seen_by(node);
-        views.iter().filter(|view| view.has_flag("slave")).count() == 2
-    };
-    eventually("all know the replicas", || cluster.nodes.iter().chain(&replicas).all(all_nodes));
+    wait_until_replicas_known(2, cluster.nodes.iter().chain(&replicas));
     wait_until_up(&cluster.nodes.iter().chain(&replicas).collect::<Vec<_>>());
     (cluster, replicas)
 }
@@ -44,22 +34,17 @@ fn is_primary(node: &TestServer) -> bool {
 /// acknowledged value.
 fn count(ports: &[u16], stop: &AtomicBool, counted: &AtomicI64) {
     let mut at = 0;
-    let mut client = Client::try_connect(ports[at]);
+    let mut client = ClusterClient::without_ask(ports[at]);
     while !stop.load(Ordering::Relaxed) {
-        let reply = client.as_mut().ok().and_then(|client| client.try_call(&["INCR", KEY]).ok());
-        match reply {
-            Some(Value::Int(number)) => {
+        match client.try_call(&["INCR", KEY]) {
+            Ok(Value::Int(number)) => {
                 let before = counted.swap(number, Ordering::SeqCst);
                 assert!(number > before, "acknowledged {before}, then {number}");
-            }
-            Some(reply) if reply.is_error_of("MOVED") => {
-                let port = reply.text().rsplit(':').next().and_then(|port| port.parse().ok());
-                client = Client::try_connect(port.expect("a port"));
             }
             // The node is unreachable or rejects the write, so try the next one.
             _ => {
                 at = (at + 1) % ports.len();
-                client = Client::try_connect(ports[at]);
+                client = ClusterClient::without_ask(ports[at]);
             }
         }
     }

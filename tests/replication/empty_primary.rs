@@ -1,6 +1,7 @@
 //! Cluster primaries that restart without their data. A replica that has the data must be promoted.
 
 use support::Kind::{Redis, Redpoll};
+use support::formation::{add_replica, wait_until_replicas_known};
 use support::{Kind, TestCluster, TestServer, eventually, nodes_seen_by};
 
 use crate::replication::nodes::{info, wait_until_in_sync};
@@ -26,16 +27,10 @@ fn cluster(other: Kind, replica: Kind) -> (TestCluster, TestServer) {
         let set = node.client().run("CONFIG SET cluster-node-timeout 300000");
         assert!(set.is_ok(), "{set}");
     }
-    let id = first.client().run("CLUSTER MYID").text();
-    assert!(replica.client().run(&format!("CLUSTER MEET 127.0.0.1 {}", first.port())).is_ok());
-    let replicate = format!("CLUSTER REPLICATE {id}");
-    eventually("CLUSTER REPLICATE is accepted", || replica.client().run(&replicate).is_ok());
+    add_replica(&replica, first);
     assert!(first.client().call(&["SET", KEY, "value"]).is_ok());
     wait_until_in_sync(first, &[&replica]);
-    let knows = |node: &&TestServer| nodes_seen_by(node).iter().any(|node| node.has_flag("slave"));
-    eventually("all know the replica", || {
-        cluster.nodes.iter().chain([&replica]).all(|n| knows(&n))
-    });
+    wait_until_replicas_known(1, cluster.nodes.iter().chain([&replica]));
     cluster.nodes[0].set_directives(&LONG_TIMEOUTS);
     (cluster, replica)
 }

@@ -1,11 +1,9 @@
 //! A replica's reaction to failed commands from its primary and to disk errors.
 
 use support::Kind::{Redis, Redpoll};
-use support::eventually;
+use support::{eventually, expect_ok};
 
-use crate::replication::nodes::{
-    expect_ok, info, number, replicate_from, start, wait_until_in_sync,
-};
+use crate::replication::nodes::{info, number, replicate_from, start, wait_until_in_sync};
 
 #[test]
 fn failed_command_from_the_primary_is_counted_or_stops_the_replica() {

@@ -2,10 +2,10 @@
 //! functions.
 
 use support::Kind::{Redis, Redpoll};
-use support::{Client, Kind, TestServer, eventually};
+use support::{Client, Kind, TestServer, eventually, expect_ok};
 
 use crate::replication::nodes::{
-    expect_equal, expect_ok, fill, info, number, replicate_from, start, wait_until_in_sync,
+    expect_equal, fill, info, number, replicate_from, start, wait_until_in_sync,
 };
 use crate::replication::proxy::Proxy;
 

@@ -1,12 +1,11 @@
 //! Replication limits: lagging replicas, silent links, unused backlogs and large values.
 
 use support::Kind::{Redis, Redpoll};
-use support::{Kind, TestServer, eventually, is_usual_reference};
+use support::{Kind, TestServer, eventually, expect_ok, is_usual_reference};
 
 use crate::replication::PAIRS;
 use crate::replication::nodes::{
-    expect_equal, expect_ok, fill, info, number, replicate_from, start, wait_until_in_sync,
-    wait_until_linked,
+    expect_equal, fill, info, number, replicate_from, start, wait_until_in_sync, wait_until_linked,
 };
 use crate::replication::proxy::Proxy;
 

@@ -1,9 +1,9 @@
 //! Writable replicas expire their local keys themselves and do not propagate the deletions.
 
 use support::Kind::{Redis, Redpoll};
-use support::eventually;
+use support::{eventually, expect_ok};
 
-use crate::replication::nodes::{expect_ok, info, replicate_from, start, wait_until_in_sync};
+use crate::replication::nodes::{info, replicate_from, start, wait_until_in_sync};
 
 #[test]
 fn writable_replica_expires_its_local_keys_itself() {

@@ -5,11 +5,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use support::Kind::{Redis, Redpoll};
-use support::{Client, StopOnDrop, TestServer, digest, encode, eventually};
+use support::{Client, StopOnDrop, TestServer, digest, encode, eventually, expect_ok};
 
 use crate::replication::nodes::{
-    expect_equal, expect_ok, info, number, replicate_from, start, wait_until_in_sync,
-    wait_until_linked,
+    expect_equal, info, number, replicate_from, start, wait_until_in_sync, wait_until_linked,
 };
 
 const OWN: [&str; 6] =

@@ -38,13 +38,6 @@ pub fn number(node: &TestServer, field: &str) -> i64 {
     info(node, field).parse().unwrap_or_else(|_| panic!("{field} of {:?}", node.kind()))
 }
 
-/// Expects `OK`.
-#[track_caller]
-pub fn expect_ok(node: &TestServer, command: &str) {
-    let reply = node.client().run(command);
-    assert!(reply.is_ok(), "{command}: {reply}");
-}
-
 #[track_caller]
 pub fn replicate_from(replica: &TestServer, port: u16) {
     let reply = replica.client().run(&format!("REPLICAOF 127.0.0.1 {port}"));

@@ -1,10 +1,11 @@
 //! Parallel apply: a replica that is behind catches up on several threads.
 
 use support::Kind::{Redis, Redpoll};
-use support::{Kind, TestCluster, TestServer, encode, eventually};
+use support::formation::add_replica;
+use support::{Kind, TestCluster, TestServer, encode, eventually, expect_ok};
 
 use crate::replication::nodes::{
-    expect_equal, expect_ok, info, number, replicate_from, start, wait_until_in_sync,
+    expect_equal, info, number, replicate_from, start, wait_until_in_sync,
 };
 
 const TWO_THREADS: [&str; 2] = ["--replica-apply-threads", "2"];
@@ -155,9 +156,7 @@ fn cluster_replica_applies_in_parallel_and_takes_over() {
     let (cluster, spare) = (TestCluster::start(1), TestCluster::unjoined(&[Redpoll]));
     let (primary, replica) = (&cluster.nodes[0], &spare.nodes[0]);
     expect_ok(replica, "CONFIG SET replica-apply-threads 2 replica-parallel-apply-lag 0");
-    expect_ok(replica, &format!("CLUSTER MEET 127.0.0.1 {}", primary.port()));
-    let replicate = format!("CLUSTER REPLICATE {}", primary.client().run("CLUSTER MYID").text());
-    eventually("CLUSTER REPLICATE is accepted", || replica.client().run(&replicate).is_ok());
+    add_replica(replica, primary);
     wait_until_in_sync(primary, &[replica]);
     let writes = |n: usize| {
         let tag = n % 100;

@@ -1,7 +1,8 @@
 //! Partial resync after a primary or replica restarts from a snapshot.
 
 use support::Kind::{Redis, Redpoll};
-use support::{TestCluster, TestServer, eventually, nodes_seen_by};
+use support::formation::{add_replica, wait_until_replicas_known};
+use support::{TestCluster, TestServer, eventually};
 
 use crate::replication::PAIRS;
 use crate::replication::nodes::{
@@ -69,15 +70,10 @@ fn restarted_cluster_replica_does_a_partial_resync() {
         let cluster = TestCluster::of(&[primary]);
         let mut replica = TestCluster::unjoined(&[replica]).nodes.remove(0);
         let primary = &cluster.nodes[0];
-        let id = primary.client().run("CLUSTER MYID").text();
-        let meet = format!("CLUSTER MEET 127.0.0.1 {}", primary.port());
-        assert!(replica.client().run(&meet).is_ok());
-        let replicate = format!("CLUSTER REPLICATE {id}");
-        eventually("CLUSTER REPLICATE is accepted", || replica.client().run(&replicate).is_ok());
+        add_replica(&replica, primary);
         assert!(primary.client().run("SET before 1").is_ok());
         wait_until_in_sync(primary, &[&replica]);
-        let knows_it = || nodes_seen_by(primary).iter().any(|node| node.has_flag("slave"));
-        eventually("the primary knows the replica", knows_it);
+        wait_until_replicas_known(1, [primary]);
         let full_syncs = number(primary, "sync_full");
         save_and_end(&mut replica);
         assert!(primary.client().run("SET missed 1").is_ok());

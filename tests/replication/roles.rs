@@ -1,11 +1,11 @@
 //! Role changes: promotion, rejoining as a replica, and FAILOVER.
 
 use support::Kind::{Redis, Redpoll};
-use support::{TestServer, eventually};
+use support::{TestServer, eventually, expect_ok};
 
 use crate::replication::nodes::{
-    expect_equal, expect_ok, fill, info, number, replicate_from, start, wait_until_in_sync,
-    wait_until_linked, wait_until_online,
+    expect_equal, fill, info, number, replicate_from, start, wait_until_in_sync, wait_until_linked,
+    wait_until_online,
 };
 use crate::replication::proxy::Proxy;
 

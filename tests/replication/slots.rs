@@ -1,7 +1,8 @@
 //! When a primary loses a slot, the slot's keys are also deleted on its replicas and in its AOF.
 
 use support::Kind::{Redis, Redpoll};
-use support::{TestCluster, TestServer, Value, eventually};
+use support::formation::add_replica;
+use support::{TestCluster, TestServer, Value, eventually, expect_ok};
 
 use crate::replication::nodes::{info, wait_until_in_sync};
 
@@ -14,23 +15,12 @@ fn keys(node: &TestServer) -> Vec<Value> {
     keys
 }
 
-#[track_caller]
-fn expect_ok(node: &TestServer, command: &str) {
-    let reply = node.client().run(command);
-    assert!(reply.is_ok(), "{command}: {reply}");
-}
-
 /// Two primaries, the first with an append-only file and a replica of each kind.
 fn cluster() -> (TestCluster, Vec<TestServer>) {
     let cluster = TestCluster::start(2);
     let replicas = TestCluster::unjoined(&[Redpoll, Redis]).nodes;
     let first = &cluster.nodes[0];
-    let id = first.client().run("CLUSTER MYID").text();
-    for replica in &replicas {
-        expect_ok(replica, &format!("CLUSTER MEET 127.0.0.1 {}", first.port()));
-        let replicate = format!("CLUSTER REPLICATE {id}");
-        eventually("CLUSTER REPLICATE is accepted", || replica.client().run(&replicate).is_ok());
-    }
+    replicas.iter().for_each(|replica| add_replica(replica, first));
     expect_ok(first, "CONFIG SET appendonly yes");
     eventually("the AOF is created", || {
         info(first, "aof_rewrite_in_progress") == "0" && info(first, "aof_rewrites") == "1"
@@ -50,9 +40,8 @@ fn keys_of_a_lost_slot_are_deleted_on_replicas_and_in_the_aof() {
     let all: Vec<&TestServer> = replicas.iter().collect();
     wait_until_in_sync(first, &all);
 
-    let id = |node: &TestServer| node.client().run("CLUSTER MYID").text();
-    expect_ok(second, &format!("CLUSTER SETSLOT {SLOT} IMPORTING {}", id(first)));
-    expect_ok(second, &format!("CLUSTER SETSLOT {SLOT} NODE {}", id(second)));
+    expect_ok(second, &format!("CLUSTER SETSLOT {SLOT} IMPORTING {}", first.id()));
+    expect_ok(second, &format!("CLUSTER SETSLOT {SLOT} NODE {}", second.id()));
     eventually("the keys are gone", || keys(first).len() == 50);
     wait_until_in_sync(first, &all);
     for replica in &replicas {

@@ -1,11 +1,11 @@
 //! Snapshots of a large string, which hold no copy of it.
 
 use support::Kind::Redpoll;
-use support::{TestServer, eventually};
+use support::{TestServer, eventually, expect_ok};
 
 use super::{MIB, status_bytes};
 use crate::cluster::migration::{await_state, migrate};
-use crate::replication::nodes::{expect_ok, info, replicate_from, start, wait_until_in_sync};
+use crate::replication::nodes::{info, replicate_from, start, wait_until_in_sync};
 
 const SIZE: usize = 32 * MIB;
 

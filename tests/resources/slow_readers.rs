@@ -1,9 +1,9 @@
 //! Clients that do not read their output, on a node that is nearly at `maxmemory`.
 
-use support::{TestServer, encode, eventually};
+use support::{TestServer, encode, eventually, expect_ok};
 
 use super::MIB;
-use crate::replication::nodes::{expect_ok, number};
+use crate::replication::nodes::number;
 
 const KEYS: i64 = 1000;
 

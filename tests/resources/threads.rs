@@ -4,11 +4,12 @@
 use std::process::Command;
 
 use support::Kind::Redpoll;
-use support::{TestServer, eventually};
+use support::formation::meet;
+use support::{TestServer, eventually, expect_ok};
 
 use super::status_bytes;
 use crate::cluster::migration::{await_state, migrate};
-use crate::replication::nodes::{expect_equal, expect_ok, fill, info, replicate_from, start};
+use crate::replication::nodes::{expect_equal, fill, info, replicate_from, start};
 
 const STACK: usize = 1 << 30;
 
@@ -65,7 +66,7 @@ fn slot_migration_fails_without_threads_and_succeeds_later() {
     let target = TestServer::start(&directives);
     expect_ok(&source, "CLUSTER ADDSLOTSRANGE 0 16382");
     expect_ok(&target, "CLUSTER ADDSLOTS 16383");
-    expect_ok(&target, &format!("CLUSTER MEET 127.0.0.1 {}", source.port()));
+    meet(&target, &source);
     support::wait_until_up(&[&source, &target]);
     expect_ok(&source, "SET {b}key value"); // slot 3300
     allow_threads(&source, Some(1));

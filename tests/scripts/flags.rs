@@ -1,6 +1,7 @@
 //! A script's own flags decide whether it waits, is refused or is redirected. Each test runs on
 //! redis-server, too, which shows that the expectations are its behaviour.
 
+use support::formation::{Role, form};
 use support::{Client, Kind, TestCluster, TestServer, Value, encode, eventually, start_oracle};
 
 const BODY: &str = "return 'ran'";
@@ -131,12 +132,8 @@ fn cluster_replica_redirects_scripts_that_declare_writes() {
     for kind in kinds() {
         let cluster = TestCluster::unjoined(&[kind; 2]);
         let [primary, replica] = &cluster.nodes[..] else { panic!("two nodes") };
-        let mut client = primary.client();
-        assert!(client.run("CLUSTER ADDSLOTSRANGE 0 16383").is_ok());
-        assert!(client.run(&format!("CLUSTER MEET 127.0.0.1 {}", replica.port())).is_ok());
+        form(&cluster.nodes, &[Role::Primary(0, 16383), Role::ReplicaOf(0)]);
         cluster.wait_until_up();
-        let follow = format!("CLUSTER REPLICATE {}", client.run("CLUSTER MYID").text());
-        assert!(replica.client().run(&follow).is_ok());
         wait_for_replica(primary);
         let calls = calls(primary, replica);
         wait_for_replica(primary);

@@ -297,7 +297,14 @@ fn users_are_kept_in_a_file() {
     const BAD: &str = "user q on\nuser q off\nuser r foo\nuser\nbogus\nuser s +nosuch ~a ~*\n\
         user t (+get\nuser u (foo)\n";
     let oracle = Oracle::newest();
-    let run_scenario = |server: &TestServer, story: &str| run_scenario(oracle, server, story);
+    let run_scenario = |server: &TestServer, story: &str| -> Vec<String> {
+        let transcript = run_scenario(oracle, server, story);
+        transcript
+            .connections()
+            .flat_map(|name| transcript.replies(name))
+            .map(String::from)
+            .collect()
+    };
     let directory = tempfile::tempdir().expect("a directory");
     let reported = |name: &str, start: &dyn Fn(&[&str]) -> Option<TestServer>| {
         let path = directory.path().join(name);

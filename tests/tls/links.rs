@@ -1,5 +1,6 @@
 //! Replication, MIGRATE and slot migration over TLS, and the move of a running replica to TLS.
 
+use support::formation::add_replica;
 use support::{Client, Kind, TestCluster, TestServer, eventually, tls};
 
 use crate::tls::{expect_ok, info, kinds, start_tls_only, start_with_both_ports};
@@ -85,10 +86,8 @@ fn cluster_replica_follows_tls_replication_with_a_partial_resync() {
     let (primary, primary_tls) = start_with_both_ports(&directives);
     let (replica, _) = start_with_both_ports(&directives);
     expect_ok(primary.port(), "CLUSTER ADDSLOTSRANGE 0 16383");
-    expect_ok(replica.port(), &format!("CLUSTER MEET 127.0.0.1 {}", primary.port()));
+    add_replica(&replica, &primary);
     support::wait_until_up(&[&primary, &replica]);
-    let id = primary.client().run("CLUSTER MYID").text();
-    expect_ok(replica.port(), &format!("CLUSTER REPLICATE {id}"));
     expect_streaming(primary.port(), replica.port());
     for (value, port, plain) in [("yes", primary_tls, "0"), ("no", primary.port(), "1")] {
         expect_ok(replica.port(), &format!("CONFIG SET tls-replication {value}"));
@@ -130,7 +129,7 @@ fn slots_migrate_atomically_over_tls_in_both_directions() {
     let expected = cluster.nodes[0].client().run("GET {b}29");
     for (from, to) in [(0, 1), (1, 0)] {
         let (source, target) = (&cluster.nodes[from], &cluster.nodes[to]);
-        let id = target.client().run("CLUSTER MYID").text();
+        let id = target.id();
         expect_ok(
             source.port(),
             &format!("CLUSTER MIGRATESLOTS SLOTSRANGE {slot} {slot} NODE {id}"),

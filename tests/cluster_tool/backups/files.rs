@@ -9,7 +9,7 @@ use support::{TestCluster, TestServer, redis_cli};
 use tempfile::TempDir;
 
 use super::{fill, keys, on_all, restored, text};
-use crate::cluster_tool::workload::{ClusterClient, migrate_keys, ok, open_slot};
+use crate::cluster_tool::workload::{RetryingClient, migrate_keys, ok, open_slot};
 use crate::cluster_tool::{done, run};
 
 /// A cluster with 20 keys, its first node's address, and an empty directory.
@@ -207,7 +207,7 @@ fn an_old_backup_of_moving_slots_keeps_moved_keys_and_drops_outdated_copies() {
     for (action, count) in [("skip", 6), ("restore", 10)] {
         done(&[&restore[..], &[action]].concat());
         assert_eq!(keys(&fresh), count);
-        assert_eq!(ClusterClient::new(&fresh.ports()).call(&["GET", &key]).text(), "current");
+        assert_eq!(RetryingClient::new(&fresh.ports()).call(&["GET", &key]).text(), "current");
     }
 }
 

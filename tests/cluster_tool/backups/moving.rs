@@ -6,7 +6,7 @@ use tempfile::TempDir;
 
 use super::{Background, backup_of, fill, installed, on_all, restored, text};
 use crate::cluster_tool::workload::{
-    ClusterClient, close_slot, id, migrate_keys, ok, open_slot, owns,
+    RetryingClient, close_slot, migrate_keys, ok, open_slot, owns,
 };
 use crate::cluster_tool::{address, done, run};
 
@@ -19,7 +19,7 @@ fn a_backup_leaves_out_the_outdated_copy_of_an_atomic_migration() {
     let [source, target] = &cluster.nodes[..] else { unreachable!() };
     fill(source, "{b}", 2000, &"old".repeat(300));
     ok(source, "CONFIG SET cluster-migration-max-rate 200kb");
-    ok(source, &format!("CLUSTER MIGRATESLOTS SLOTSRANGE {SLOT} {SLOT} NODE {}", id(target)));
+    ok(source, &format!("CLUSTER MIGRATESLOTS SLOTSRANGE {SLOT} {SLOT} NODE {}", target.id()));
     eventually("some keys are copied", || {
         let job = source.client().run("CLUSTER GETSLOTMIGRATIONS").items().remove(0);
         job.field("keys_done").is_some_and(|keys| keys.int() > 100)
@@ -51,8 +51,8 @@ fn a_backup_leaves_out_the_keys_of_a_lost_slot_that_is_not_emptied_yet() {
     ok(source, "CONFIG SET busy-reply-threshold 50");
     eventually("the script runs", || source.client().run("GET {c}0").is_error_of("BUSY"));
     ok(source, "CONFIG SET busy-reply-threshold 3600000");
-    ok(target, &format!("CLUSTER SETSLOT {SLOT} IMPORTING {}", id(source)));
-    ok(target, &format!("CLUSTER SETSLOT {SLOT} NODE {}", id(target)));
+    ok(target, &format!("CLUSTER SETSLOT {SLOT} IMPORTING {}", source.id()));
+    ok(target, &format!("CLUSTER SETSLOT {SLOT} NODE {}", target.id()));
     eventually("the source has lost the slot", || !owns(source, SLOT));
 
     let directory = tempfile::tempdir().expect("a directory");
@@ -74,7 +74,7 @@ fn a_backup_has_the_keys_on_both_sides_of_an_open_slot() {
         fill(source, "{b}", 100, "value");
         open_slot(SLOT, source, target);
         migrate_keys(SLOT, source, target, 40);
-        let mut client = ClusterClient::new(&cluster.ports());
+        let mut client = RetryingClient::new(&cluster.ports());
         assert!(client.run("SET {b}expiring value PXAT 9000000000000").is_ok());
         if kind != Redis {
             assert_eq!(client.run("HSETEX {b}hash PXAT 9000000000000 FIELDS 1 f v").int(), 1);

@@ -6,7 +6,7 @@ use support::{TestCluster, TestServer, eventually};
 use tempfile::TempDir;
 
 use super::{Background, backup_of, fill, installed, keys, text};
-use crate::cluster_tool::workload::{ClusterClient, Shards, ok};
+use crate::cluster_tool::workload::{RetryingClient, Shards, ok};
 use crate::cluster_tool::{Run, address, done, run};
 
 /// The number of keys in the backup: more than one batch of the tool's key writer.
@@ -89,7 +89,7 @@ fn a_killed_restore_is_resumed_without_overwriting_a_changed_key() {
     assert!(done(&resume).contains("5000 keys restored"));
     assert_eq!(keys(&cluster), KEYS as i64);
 
-    let mut client = ClusterClient::new(&cluster.ports());
+    let mut client = RetryingClient::new(&cluster.ports());
     client.run("SET key1 changed");
     client.run("EXPIRE key2 1000");
     let kept = run(&resume);

@@ -2,10 +2,11 @@
 
 use redpoll::base::Rng;
 use support::Kind::{Redis, Redis88, Redpoll, Valkey91};
+use support::formation::meet;
 use support::{Contents, TestCluster, TestServer, contents, differences, eventually};
 
 use super::{backup_of, fill, installed, text};
-use crate::cluster_tool::workload::{ClusterClient, id, migrate_keys, ok, open_slot};
+use crate::cluster_tool::workload::{RetryingClient, migrate_keys, ok, open_slot};
 use crate::cluster_tool::{address, done, run};
 
 const LIMITS: &str = "CONFIG SET proto-max-bulk-len 1mb client-query-buffer-limit 1mb";
@@ -147,7 +148,7 @@ fn all_databases_of_a_valkey_cluster_are_saved_and_none_is_dropped_silently() {
         let cluster = TestCluster { nodes: nodes.into() };
         let [source, target] = &cluster.nodes[..] else { unreachable!() };
         ok(source, "CLUSTER ADDSLOTSRANGE 0 16383");
-        ok(source, &format!("CLUSTER MEET 127.0.0.1 {}", target.port()));
+        meet(source, target);
         cluster.wait_until_up();
         fill(source, "{b}", 4, "zero");
         let mut third = source.client();
@@ -160,10 +161,10 @@ fn all_databases_of_a_valkey_cluster_are_saved_and_none_is_dropped_silently() {
 
         ok(source, "FLUSHALL");
         ok(target, "FLUSHALL");
-        ok(source, &format!("CLUSTER SETSLOT {SLOT_OF_B} NODE {}", id(source)));
+        ok(source, &format!("CLUSTER SETSLOT {SLOT_OF_B} NODE {}", source.id()));
         assert!(done(&["restore", &address(source), text(backup.path())]).contains("6 keys"));
         assert_eq!(third.run("GET {b}0").text(), "three");
-        assert_eq!(ClusterClient::new(&cluster.ports()).run("GET {b}0").text(), "zero");
+        assert_eq!(RetryingClient::new(&cluster.ports()).run("GET {b}0").text(), "zero");
         let single = one_node(Redpoll);
         let partial = run(&["restore", &address(&single), text(backup.path())]);
         assert!(partial.code == 1 && partial.err.contains("2 keys are in other"), "{partial:?}");

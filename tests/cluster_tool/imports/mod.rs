@@ -9,7 +9,7 @@ mod seeded;
 use std::fs::{self, File};
 use std::process::{Child, Command};
 
-use support::{Client, Kind, TestCluster, TestServer, Value, eventually};
+use support::{ClusterClient, Kind, TestCluster, TestServer, Value, eventually, formation};
 use tempfile::NamedTempFile;
 
 use crate::cluster_tool::{address, command};
@@ -38,14 +38,9 @@ fn run_all(server: &TestServer, commands: &[&str]) {
 
 /// Sends a command to the node of a cluster that has its key.
 fn call(node: &TestServer, command: &[&str]) -> Value {
-    let reply = node.client().call(command);
-    match reply.is_error_of("MOVED").then(|| reply.text()) {
-        Some(text) => {
-            let port = text.rsplit(':').next().and_then(|port| port.parse().ok());
-            Client::connect(port.expect("a port")).call(command)
-        }
-        None => reply,
-    }
+    let mut client = ClusterClient::without_ask(node.port());
+    client.redirects_max = 1;
+    client.call(command)
 }
 
 fn ask(cluster: &TestCluster, line: &str) -> Value {
@@ -137,14 +132,10 @@ impl Drop for Import {
 /// Starts a replica of a cluster's primary, and waits until it is online.
 fn add_replica(primary: &TestServer) -> TestServer {
     let replica = TestCluster::unjoined(&[primary.kind()]).nodes.remove(0);
-    let id = primary.client().run("CLUSTER MYID").text();
-    run_all(&replica, &[&format!("CLUSTER MEET 127.0.0.1 {}", primary.port())]);
-    let replicate = format!("CLUSTER REPLICATE {id}");
-    eventually("the replica knows its primary", || replica.client().run(&replicate).is_ok());
-    eventually("the replica is online", || {
-        primary.client().run("INFO replication").text().contains("state=online")
-            && primary.client().run("CLUSTER NODES").text().contains("slave")
-            && replica.client().run("INFO replication").text().contains("master_link_status:up")
+    formation::add_replica(&replica, primary);
+    formation::wait_for_full_sync(&replica, primary);
+    eventually("the primary knows the replica", || {
+        primary.client().run("CLUSTER NODES").text().contains("slave")
     });
     replica
 }

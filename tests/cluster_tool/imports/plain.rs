@@ -162,8 +162,7 @@ fn keys_outside_the_slots_of_their_node_are_reported() {
     let (source, cluster) = (TestCluster::of(&[source_kind(); 2]), TestCluster::start(1));
     // The key "b" is in slot 3300, which the first node owns.
     let [owner, other] = &source.nodes[..] else { panic!("two nodes") };
-    let importing =
-        format!("CLUSTER SETSLOT 3300 IMPORTING {}", crate::cluster_tool::workload::id(owner));
+    let importing = format!("CLUSTER SETSLOT 3300 IMPORTING {}", owner.id());
     run_all(other, &[&importing, "ASKING", "SET b 1", "CLUSTER SETSLOT 3300 STABLE"]);
     let output = Import::start(&cluster.nodes[0], owner, &[]).ends_with(0);
     assert!(output.contains(r#"does not own their slot: "b""#), "{output}");

@@ -10,7 +10,7 @@ use support::{TestServer, eventually, until};
 
 use super::{Import, run_all, source_kind};
 use crate::cluster_tool::workload::Disturbance::{self, AtomicMove, Crash, Failover, KeyByKeyMove};
-use crate::cluster_tool::workload::{ClusterClient, Shards, Writers};
+use crate::cluster_tool::workload::{RetryingClient, Shards, Writers};
 
 const DISTURBANCES: [Disturbance; 4] = [AtomicMove, KeyByKeyMove, Failover, Crash];
 
@@ -72,7 +72,7 @@ fn writes_that_a_failover_of_the_target_loses_are_repeated() {
     run_all(&source, &["MSET {b}changed old {b}deleted old {b}mine old"]);
     let mut target = Shards::start(Redpoll);
     let import = Import::live(target.primary(1), &source, &[]);
-    let mut client = ClusterClient::new(&target.ports());
+    let mut client = RetryingClient::new(&target.ports());
     client.run("SET {b}mine new");
     target.await_replica();
     let replica = &target.cluster.nodes[target.replica];
@@ -103,7 +103,7 @@ fn a_failover_that_loses_nothing_undoes_no_write_of_an_application() {
     run_all(&source, &["SET {b}reset old"]);
     let mut target = Shards::start(Redpoll);
     let import = Import::live(target.primary(1), &source, &[]);
-    let mut client = ClusterClient::new(&target.ports());
+    let mut client = RetryingClient::new(&target.ports());
     run_all(&source, &["MSET {b}reset new {b}deleted new"]);
     let new = support::Value::Bulk("new".into());
     for key in ["{b}deleted", "{b}reset"] {

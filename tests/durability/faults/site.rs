@@ -5,6 +5,7 @@ use std::fs;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use support::formation::replicate;
 use support::gateway::SECRET;
 use support::network::Machine;
 use support::{DEFAULT_TIMEOUT, Kind, TestServer, binary, eventually, run_to_end, until};
@@ -107,8 +108,7 @@ impl Site {
         });
         let (primaries, replicas) = servers.split_at(SLOTS.len());
         for (replica, primary) in replicas.iter().zip(primaries.iter().cycle()) {
-            let id = primary.client().run("CLUSTER MYID").text();
-            run(replica, &format!("CLUSTER REPLICATE {id}"));
+            replicate(replica, primary);
         }
         site.expect_health("the start", DEFAULT_TIMEOUT);
         site

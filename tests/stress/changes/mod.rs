@@ -64,9 +64,9 @@ fn transfer_optimistically(router: &mut Router<'_>, tag: &str) {
     if router.rng.u8(..4) == 0 {
         until(Duration::from_millis(20), || false); // a change may come between WATCH and EXEC
     }
-    // The watch is on this connection, so the transaction must not follow ASK.
+    // The watch is on this connection, so the transaction must not follow a redirect.
     let lines = transaction([format!("MSET {from} {} {to} {}", first - 1, second + 1)]);
-    router.send(&lines, None);
+    router.send(&lines, 0);
 }
 
 fn audit(router: &mut Router<'_>, tag: &str) {
@@ -138,7 +138,7 @@ fn planned_changes_only_delay_clients() {
             scope.spawn(move || {
                 let (_ending, mut router) = (StopOnDrop(&run.done), Router::new(run, 0, commands));
                 while run.is_running() {
-                    router.owner = port;
+                    router.client.node.set_port(port);
                     router.attempt(&[format!("GET {}", account(TAGS[0], 0))]);
                     until(Duration::from_millis(5), || false);
                 }

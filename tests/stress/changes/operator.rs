@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use fastrand::Rng;
-use support::{TestServer, eventually, nodes_seen_by, until, wait_until_up};
+use support::formation::{Role, form};
+use support::{TestServer, eventually, expect_ok, nodes_seen_by, until, wait_until_up};
 
 use super::{LIBRARY, TAGS};
 use crate::stress::{start, variable};
@@ -17,15 +18,6 @@ pub struct Operator {
     /// A third primary, which only votes.
     voter: TestServer,
     pub rounds: u64,
-}
-
-fn expect_ok(node: &TestServer, line: &str) {
-    let reply = node.client().run(line);
-    assert!(reply.is_ok(), "{line}: {reply}");
-}
-
-fn id(node: &TestServer) -> String {
-    node.client().run("CLUSTER MYID").text()
 }
 
 fn reports(node: &TestServer, text: &str) -> bool {
@@ -49,25 +41,15 @@ impl Operator {
         let node = |more: &str| start(&format!("{usual}{more}").split(' ').collect::<Vec<_>>());
         let shards = [(); 2].map(|()| (0..MEMBERS).map(|_| node(guarantee)).collect());
         let it = Operator { shards, voter: node(""), rounds: 0 };
-        let primaries = [&it.shards[0][0], &it.shards[1][0], &it.voter];
-        for (primary, slots) in primaries.iter().zip(["0 99", "100 199", "200 16383"]) {
+        for primary in [&it.shards[0][0], &it.shards[1][0], &it.voter] {
             assert_eq!(primary.client().call(&["FUNCTION", "LOAD", LIBRARY]).text(), "bank");
-            expect_ok(primary, &format!("CLUSTER ADDSLOTSRANGE {slots}"));
         }
-        for (epoch, node) in (1..).zip(it.nodes()) {
-            expect_ok(node, &format!("CLUSTER SET-CONFIG-EPOCH {epoch}"));
-        }
-        for (at, node) in it.nodes().enumerate() {
-            for other in it.nodes().take(at) {
-                expect_ok(node, &format!("CLUSTER MEET 127.0.0.1 {}", other.port()));
-            }
-        }
-        for shard in &it.shards {
-            let replicate = format!("CLUSTER REPLICATE {}", id(&shard[0]));
-            for replica in &shard[1..] {
-                eventually("the replica joins", || replica.client().run(&replicate).is_ok());
-            }
-        }
+        let mut roles = vec![Role::Primary(0, 99)];
+        roles.resize(MEMBERS, Role::ReplicaOf(0));
+        roles.push(Role::Primary(100, 199));
+        roles.resize(2 * MEMBERS, Role::ReplicaOf(MEMBERS));
+        roles.push(Role::Primary(200, 16383));
+        form(it.nodes(), &roles);
         wait_until_up(&it.nodes().collect::<Vec<_>>());
         it.settle();
         it
@@ -142,7 +124,7 @@ impl Operator {
 
     fn migrate_atomically(&mut self, rng: &mut Rng) {
         let [source, target] = [0, 1].map(|index| &self.shards[index][0]);
-        let start = format!("CLUSTER MIGRATESLOTS SLOTSRANGE 0 1 NODE {}", id(target));
+        let start = format!("CLUSTER MIGRATESLOTS SLOTSRANGE 0 1 NODE {}", target.id());
         let has_arrived = || !target.client().run(&format!("EXISTS {}", TAGS[0])).is_error();
         eventually("the slots arrive", || {
             source.client().run(&start);
@@ -154,7 +136,7 @@ impl Operator {
 
     fn migrate_key_by_key(&mut self, rng: &mut Rng) {
         let [source, target] = [0, 1].map(|index| &self.shards[index][0]);
-        let (from, to, port) = (id(source), id(target), target.port());
+        let (from, to, port) = (source.id(), target.id(), target.port());
         let set = |node: &TestServer, slot, state: &str| {
             let line = format!("CLUSTER SETSLOT {slot} {state}");
             eventually(&line, || node.client().run(&line).is_ok());

@@ -1,4 +1,4 @@
-//! A minimal blocking RESP client. It does not follow redirects.
+//! A minimal blocking RESP client. [`crate::ClusterClient`] follows redirects.
 
 use std::io::{self, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};

@@ -1,6 +1,7 @@
 //! Several servers joined into one cluster.
 
-use crate::{Client, Kind, TestServer, Value, eventually};
+use crate::formation::{Role, add_replica, form, wait_for_full_sync};
+use crate::{Client, Kind, TestServer, Value, eventually, expect_ok};
 
 const SLOTS: usize = 16384;
 /// The node timeout: long enough that a slow machine causes no PFAIL. A failover test lowers it
@@ -37,17 +38,9 @@ impl TestCluster {
     #[must_use]
     #[track_caller]
     pub fn joined(nodes: Vec<TestServer>) -> TestCluster {
+        let ranges = (0..nodes.len()).map(|index| slot_range(index, nodes.len()));
+        form(&nodes, &Vec::from_iter(ranges.map(|(first, last)| Role::Primary(first, last))));
         let cluster = TestCluster { nodes };
-        let first = cluster.nodes[0].port().to_string();
-        for (index, node) in cluster.nodes.iter().enumerate() {
-            let (low, high) = slot_range(index, cluster.nodes.len());
-            let mut client = node.client();
-            expect_ok(&mut client, &format!("CLUSTER ADDSLOTSRANGE {low} {high}"));
-            expect_ok(&mut client, &format!("CLUSTER SET-CONFIG-EPOCH {}", index + 1));
-            if index > 0 {
-                expect_ok(&mut client, &format!("CLUSTER MEET 127.0.0.1 {first}"));
-            }
-        }
         cluster.wait_until_up();
         cluster
     }
@@ -77,6 +70,18 @@ impl TestCluster {
             TestServer::start_kind(*kind, &directives)
         };
         TestCluster { nodes: kinds.iter().map(start).collect() }
+    }
+
+    /// Starts the only replica of the node with this index, and waits until it is online and all
+    /// nodes are linked with it. It is not added to `nodes`.
+    #[must_use]
+    #[track_caller]
+    pub fn start_replica(&self, primary: usize, kind: Kind) -> TestServer {
+        let replica = TestCluster::unjoined(&[kind]).nodes.remove(0);
+        add_replica(&replica, &self.nodes[primary]);
+        wait_for_full_sync(&replica, &self.nodes[primary]);
+        wait_until_up(&Vec::from_iter(self.nodes.iter().chain([&replica])));
+        replica
     }
 
     /// Waits until every node is linked with every other, sees all slots covered, and says
@@ -133,7 +138,7 @@ pub fn wait_until_up(nodes: &[&TestServer]) {
 /// If one refuses.
 pub fn forbid_elections<'a>(replicas: impl IntoIterator<Item = &'a TestServer>) {
     for replica in replicas {
-        expect_ok(&mut replica.client(), "CONFIG SET cluster-replica-no-failover yes");
+        expect_ok(replica, "CONFIG SET cluster-replica-no-failover yes");
     }
 }
 
@@ -168,7 +173,8 @@ pub fn set_node_timeout<'a>(millis: u32, nodes: impl IntoIterator<Item = &'a Tes
     let set = format!("CONFIG SET cluster-node-timeout {millis}");
     for node in nodes {
         if let Ok(mut client) = Client::try_connect(node.port()) {
-            expect_ok(&mut client, &set);
+            let reply = client.run(&set);
+            assert!(reply.is_ok(), "{set}: {reply}");
         }
     }
 }
@@ -208,12 +214,6 @@ fn node_view(line: &str) -> NodeView {
 /// First and last slot of the `index`-th of `count` nodes.
 fn slot_range(index: usize, count: usize) -> (usize, usize) {
     (index * SLOTS / count, (index + 1) * SLOTS / count - 1)
-}
-
-#[track_caller]
-fn expect_ok(client: &mut Client, command: &str) {
-    let reply = client.run(command);
-    assert!(reply.is_ok(), "{command}: {reply}");
 }
 
 /// Returns a command's bulk reply, or an empty string if the node does not send one.

@@ -1,5 +1,5 @@
-//! Shared code of the integration tests: server and cluster processes, the reference server, a raw
-//! client, polling, and a command generator.
+//! Shared code of the integration tests: server and cluster processes, the reference server,
+//! clients, polling, scenarios, and a command generator.
 //!
 //! The server under test is the `redpoll` binary that cargo built next to the running test.
 //! `REDPOLL_BIN` names another command that takes redis.conf directives, so that a test can be
@@ -8,8 +8,10 @@
 
 mod client;
 mod cluster;
+mod cluster_client;
 mod contents;
 mod dataset;
+pub mod formation;
 pub mod gateway;
 pub mod grammar;
 pub mod network;
@@ -19,6 +21,7 @@ mod pools;
 mod ports;
 mod process;
 mod program;
+pub mod scenario;
 pub mod script;
 mod sentinel;
 mod server;
@@ -33,6 +36,7 @@ pub use client::{Client, encode};
 pub use cluster::{
     NodeView, TestCluster, forbid_elections, nodes_seen_by, set_node_timeout, wait_until_up,
 };
+pub use cluster_client::{ClusterClient, Redirect};
 pub use contents::{Contents, call_pipelined, contents, contents_without, differences};
 pub use dataset::{digest, portable_digest};
 pub use oracle::Oracle;
@@ -41,7 +45,7 @@ pub use ports::free_port;
 pub use process::{preload, program_exists, redis_cli, run_to_end};
 pub use program::{Program, binary, may_unshare};
 pub use sentinel::TestSentinel;
-pub use server::{Kind, TestServer, is_usual_reference, reference, start_oracle};
+pub use server::{Kind, TestServer, expect_ok, is_usual_reference, reference, start_oracle};
 pub use tools::client_libraries;
 pub use value::Value;
 pub use wait::{DEFAULT_TIMEOUT, StopOnDrop, eventually, until};

@@ -229,6 +229,13 @@ impl TestServer {
         (self.ip, self.port).into()
     }
 
+    /// The ID of a cluster node.
+    #[must_use]
+    #[track_caller]
+    pub fn id(&self) -> String {
+        self.client().run("CLUSTER MYID").text()
+    }
+
     /// The server's log so far.
     #[must_use]
     pub fn log(&self) -> String {
@@ -429,6 +436,16 @@ impl Drop for TestServer {
             eprintln!("--- log of {:?} on port {}\n{}", self.kind, self.port, tail.join("\n"));
         }
     }
+}
+
+/// Runs a command on a new connection.
+///
+/// # Panics
+/// If the reply is not OK.
+#[track_caller]
+pub fn expect_ok(server: &TestServer, command: &str) {
+    let reply = server.client().run(command);
+    assert!(reply.is_ok(), "{command}: {reply}");
 }
 
 /// Is the reference Debian's redis-server 7.0?

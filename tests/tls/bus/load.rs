@@ -1,10 +1,11 @@
 //! A workload that fails on any error, and on any published message that is lost or reordered.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use support::{Client, StopOnDrop, encode, until};
+use support::{Client, ClusterClient, StopOnDrop, encode, until};
 
 use super::KEYS;
 
@@ -29,36 +30,36 @@ pub fn under_load(ports: &[u16], change: impl FnOnce()) {
 }
 
 struct Load {
-    first: u16,
-    clients: BTreeMap<u16, Client>,
+    nodes: Vec<SocketAddr>,
+    client: ClusterClient,
     subscriber: Client,
     counters: BTreeMap<&'static str, i64>,
 }
 
 impl Load {
     fn new(ports: &[u16]) -> Load {
-        let clients = ports.iter().map(|port| (*port, Client::connect(*port))).collect();
+        let nodes = Vec::from_iter(ports.iter().map(|port| ([127, 0, 0, 1], *port).into()));
+        let mut client = ClusterClient::without_ask(ports[0]);
+        client.redirects_max = 1;
+        // These connections must survive the change.
+        for node in &nodes {
+            client.connection(*node).expect("a connection");
+        }
         let mut subscriber = Client::connect(ports[1]);
         subscriber.run("SUBSCRIBE load");
-        Load { first: ports[0], clients, subscriber, counters: BTreeMap::new() }
-    }
-
-    fn client(&mut self, port: u16) -> &mut Client {
-        self.clients.get_mut(&port).expect("a port of the client's kind")
+        Load { nodes, client, subscriber, counters: BTreeMap::new() }
     }
 
     fn round(&mut self) {
         for (key, _) in KEYS {
-            let mut reply = self.client(self.first).call(&["INCR", key]);
-            if reply.is_error_of("MOVED") {
-                let port = reply.to_string().rsplit(':').next().and_then(|port| port.parse().ok());
-                reply = self.client(port.expect("a port")).call(&["INCR", key]);
-            }
+            self.client.node = self.nodes[0];
+            let reply = self.client.call(&["INCR", key]);
+            assert!(self.nodes.contains(&self.client.node), "redirected to {}", self.client.node);
             let before = self.counters.insert(key, reply.int());
             assert!(before.is_none_or(|before| reply.int() == before + 1), "{key}: {reply}");
         }
         let messages: Vec<String> = (0..MESSAGES_PER_ROUND).map(|it| it.to_string()).collect();
-        let publisher = self.client(self.first);
+        let publisher = self.client.connection(self.nodes[0]).expect("a connection");
         let requests: Vec<_> = messages.iter().map(|it| encode(&["PUBLISH", "load", it])).collect();
         publisher.send(&requests.concat()).expect("the publisher's connection");
         for _ in &messages {

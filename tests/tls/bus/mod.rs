@@ -6,6 +6,7 @@ mod rolling;
 mod secret;
 mod trust;
 
+use support::formation::{replicate, wait_for_full_sync, wait_until_replicas_known};
 use support::{Client, Kind, TestCluster, TestServer, eventually, tls};
 
 /// A key of each of three equal parts of the slots, with its slot.
@@ -74,21 +75,14 @@ fn join(nodes: Vec<TestServer>) -> TestCluster {
     let cluster = TestCluster { nodes };
     cluster.wait_until_up();
     for (replica, primary) in cluster.nodes[3..].iter().zip(&cluster.nodes) {
-        ok(replica, &format!("CLUSTER REPLICATE {}", primary.client().run("CLUSTER MYID").text()));
+        replicate(replica, primary);
     }
-    for replica in &cluster.nodes[3..] {
-        eventually("the replica is in sync", || {
-            field(&mut replica.client(), "INFO replication", "master_link_status") == "up"
-        });
+    for (replica, primary) in cluster.nodes[3..].iter().zip(&cluster.nodes) {
+        wait_for_full_sync(replica, primary);
     }
     // A primary denies its vote to a node that it does not know as a replica, and Redis 7.0 waits
     // for four node timeouts before it asks again.
-    for node in &cluster.nodes {
-        eventually("the node knows every replica", || {
-            let nodes = node.client().run("CLUSTER NODES").text();
-            nodes.matches("slave").count() == cluster.nodes.len() - 3
-        });
-    }
+    wait_until_replicas_known(cluster.nodes.len() - 3, &cluster.nodes);
     cluster
 }
 
