@@ -165,7 +165,7 @@ impl Round {
             let is_allocated = keyspace.is_allocated(place.db);
             self.slot += BLOCK;
             if !is_allocated || self.slot == Slot::COUNT {
-                self.db = self.db + 1;
+                self.db += 1;
                 self.slot = 0;
             }
             if is_allocated && keyspace.database(place.db).schedule.take(slot, step.now) {

@@ -24,7 +24,7 @@ pub(super) fn each_part(
         if (1..=mask).contains(&inner) {
             return index << bits | inner;
         }
-        index = index + 1;
+        index += 1;
         inner = 0;
         if defrag.is_exhausted() && index < count {
             return index << bits;
@@ -96,7 +96,7 @@ pub(super) mod testing {
         loop {
             let mut defrag = Defrag::moving_everything(budget);
             let next = step(cursor, &mut defrag);
-            total = total + defrag.hits;
+            total += defrag.hits;
             most = most.max(defrag.hits);
             if next == 0 {
                 return (total, most);

@@ -42,7 +42,9 @@ fn interrupt(fleet: &mut Fleet, fault: Fault, steps: &[&str], change: impl FnOnc
 
 /// Writes new keys on a node's own port, and returns those that the node has acknowledged.
 fn write_until(stop: &AtomicBool, port: u16) -> Vec<String> {
-    let (mut acknowledged, mut count, mut client) = (Vec::new(), 0, None);
+    let mut acknowledged = Vec::new();
+    let mut count = 0;
+    let mut client = None;
     while !until(Duration::from_millis(50), || stop.load(Ordering::Relaxed)) {
         count += 1;
         let key = format!("{port}-{count}");
@@ -85,7 +87,8 @@ fn loses_no_write(fault: Fault) {
     fleet.load_function();
     fleet.add(3);
     fleet.start(3..6);
-    let (stop, ports) = (&AtomicBool::new(false), fleet.nodes.iter().map(|it| it.port()));
+    let stop = &AtomicBool::new(false);
+    let ports = fleet.nodes.iter().map(|it| it.port());
     let ports: Vec<_> = ports.collect();
     let keys: Vec<String> = std::thread::scope(|scope| {
         let stopper = StopOnDrop(stop);

@@ -53,7 +53,9 @@ impl Fleet {
 
     pub fn start(&mut self, which: impl IntoIterator<Item = usize>) {
         for at in which {
-            let (common, seeds, port) = (&self.directives, self.seed_list(), free_port());
+            let common = &self.directives;
+            let seeds = self.seed_list();
+            let port = free_port();
             let line = format!(
                 "{common} --autopilot-seeds {seeds} --gateway-port {port} \
                  --cluster-announce-hostname node-{at} --availability-zone zone-{}",

@@ -70,7 +70,8 @@ fn formation_survives_a_kill_of_the_founder_after_each_step() {
 
 #[test]
 fn two_clusters_are_reported_and_never_merged() {
-    let (mut fleet, mut other) = (Fleet::new(3, 0, ""), Fleet::new(3, 0, ""));
+    let mut fleet = Fleet::new(3, 0, "");
+    let mut other = Fleet::new(3, 0, "");
     fleet.start(0..3);
     other.start(0..3);
     fleet.wait_for_shape(3, 0);

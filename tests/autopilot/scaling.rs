@@ -5,7 +5,8 @@ use support::shards::tool;
 use super::fleet::{DURABLE, Fleet, under_writes};
 
 fn grow_and_shrink(mut fleet: Fleet, (small, large): (usize, usize), replicas: usize) {
-    let (kept, all) = (small * (replicas + 1), large * (replicas + 1));
+    let kept = small * (replicas + 1);
+    let all = large * (replicas + 1);
     fleet.load_function();
     // No node fails here, so a stalled machine must not cause a failover.
     fleet.set("cluster-node-timeout", 30_000);
@@ -63,7 +64,8 @@ fn one_large_slot_causes_no_eviction_at_its_target() {
     for (node, megabytes) in fleet.nodes.iter().zip([20, 20, 20, 24]) {
         let mut client = node.client();
         let key = (0..).find(|key| client.run(&format!("SET {key} v EX 9999")).is_ok());
-        let (key, offset) = (key.expect("a key"), megabytes << 20);
+        let key = key.expect("a key");
+        let offset = megabytes << 20;
         assert_eq!(client.run(&format!("SETRANGE {key} {offset} v")).int(), offset + 1);
     }
     fleet.set("maxmemory", "44mb");

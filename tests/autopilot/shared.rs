@@ -130,7 +130,8 @@ fn concurrent_changes_are_all_kept() {
 #[test]
 fn settings_are_validated_shared_and_removed() {
     let fleet = formed("--hz 20");
-    let (mut client, long) = (fleet.client(), "x".repeat(200_000));
+    let mut client = fleet.client();
+    let long = "x".repeat(200_000);
     client.check(
         "CONFIG SET hz 30 timeout 7000 autopilot-paused yes => +OK
          CONFIG SET hz 40 timeout x => integer

@@ -30,7 +30,8 @@ const RECORDED: &str = r#"{
 
 #[test]
 fn recorded_file_overrides_own_files_and_stays_out_of_them() {
-    let (directory, port) = (tempfile::tempdir().expect("a directory"), free_port());
+    let directory = tempfile::tempdir().expect("a directory");
+    let port = free_port();
     let write = |name, text: &str| fs::write(directory.path().join(name), text).expect("written");
     let read = |name| fs::read_to_string(directory.path().join(name)).expect("the file");
     let start = |shared: &str| {

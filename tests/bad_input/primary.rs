@@ -72,7 +72,8 @@ fn connect_to_mock(replica: &TestServer, lie: &[u8]) -> Arc<AtomicBool> {
     let port = free_port();
     let listener = TcpListener::bind(("127.0.0.1", port)).expect("a free port");
     let is_dropped = Arc::new(AtomicBool::new(false));
-    let (dropped, lie) = (Arc::clone(&is_dropped), lie.to_vec());
+    let dropped = Arc::clone(&is_dropped);
+    let lie = lie.to_vec();
     // The thread ends with the test process.
     std::thread::spawn(move || {
         for stream in listener.incoming().map_while(Result::ok) {
@@ -89,7 +90,8 @@ fn connect_to_mock(replica: &TestServer, lie: &[u8]) -> Arc<AtomicBool> {
 fn replica_survives_invalid_replication_ids_and_offsets() {
     let write = encode(&["SET", "key", "value"]);
     let beyond = [("repl-stream-db", "44")];
-    let (plain, elsewhere) = (sized(&snapshot(&[])), sized(&snapshot(&beyond)));
+    let plain = sized(&snapshot(&[]));
+    let elsewhere = sized(&snapshot(&beyond));
     std::thread::scope(|scope| {
         for (answer, copy) in [
             (format!("+FULLRESYNC {ID} {}\r\n", u64::MAX), &plain),

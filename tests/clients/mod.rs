@@ -56,7 +56,8 @@ fn redis_py_and_valkey_py_use_every_type_of_a_single_node() {
 #[test]
 fn node_redis_uses_every_type_of_a_single_node() {
     let Some(tools) = client_libraries() else { return };
-    let (modules, name) = (tools.join("node_modules"), script("single_node_redis.js"));
+    let modules = tools.join("node_modules");
+    let name = script("single_node_redis.js");
     run_on_one_node(Command::new("node").env("NODE_PATH", modules).arg(name));
 }
 
@@ -76,7 +77,8 @@ fn celery_limiters_and_locks_run_on_a_single_node() {
 #[test]
 fn bullmq_redlock_and_a_limiter_run_on_a_single_node() {
     let Some(tools) = client_libraries() else { return };
-    let (modules, name) = (tools.join("node_modules"), script("applications.js"));
+    let modules = tools.join("node_modules");
+    let name = script("applications.js");
     run_on_one_node(Command::new("node").env("NODE_PATH", modules).arg(name));
 }
 

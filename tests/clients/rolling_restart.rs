@@ -44,7 +44,8 @@ fn restart_a_shard(replicas_to_ack: usize) {
     let replicas = replicas_to_ack + 1;
     let nodes = (0..SHARDS * (replicas + 1)).map(|_| TestServer::start(&directives));
     let mut cluster = TestCluster { nodes: nodes.collect() };
-    let (addresses, replicas) = (cluster.addresses(), replicas.to_string());
+    let addresses = cluster.addresses();
+    let replicas = replicas.to_string();
     let addresses = addresses.iter().map(String::as_str);
     manage(&["create", "--replicas", &replicas].into_iter().chain(addresses).collect::<Vec<_>>());
     let all_ready = |cluster: &TestCluster| {

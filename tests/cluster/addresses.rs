@@ -48,7 +48,8 @@ fn all_nodes_learn_the_new_address_of_a_restarted_node() {
 
 #[test]
 fn node_can_announce_a_host_name() {
-    let (named, other) = (node(&["--cluster-announce-ip", "localhost"]), node(&[]));
+    let named = node(&["--cluster-announce-ip", "localhost"]);
+    let other = node(&[]);
     join(&named, &other);
     eventually("the node is reached by its name", || reaches(&other, &named, "localhost"));
     assert!(named.client().run("CLUSTER ADDSLOTSRANGE 0 16383").is_ok());

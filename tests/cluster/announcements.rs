@@ -95,7 +95,8 @@ fn redis_nodes_are_not_sent_announcements_and_their_secret_is_no_address() {
     let kinds: Vec<_> =
         [Redpoll, Redpoll, Redis, Redis88].into_iter().filter(|kind| kind.is_installed()).collect();
     let cluster = TestCluster::of(&kinds);
-    let (owner, peers) = (&cluster.nodes[0], &cluster.nodes[2..]);
+    let owner = &cluster.nodes[0];
+    let peers = &cluster.nodes[2..];
     peers.iter().for_each(|peer| assert!(peer.client().run("CONFIG SET loglevel debug").is_ok()));
     assert!(owner.client().run(ANNOUNCE).is_ok());
     eventually("redpoll learns it", || nodes_conf(&cluster.nodes[1]).contains(FIELDS));
@@ -153,7 +154,8 @@ fn zone_is_shown_by_hello_and_info_and_addresses_are_validated() {
 #[test]
 fn zone_that_would_corrupt_nodes_conf_is_not_announced() {
     let node = TestCluster::unjoined(&[Redpoll]).nodes.remove(0);
-    let (longest, too_long) = ("z".repeat(255), "z".repeat(256));
+    let longest = "z".repeat(255);
+    let too_long = "z".repeat(256);
     for (zone, is_announced) in
         [(&*longest, true), (&too_long, false), ("a b", false), ("a,b", false)]
     {

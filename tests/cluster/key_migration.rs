@@ -168,7 +168,8 @@ fn migrate_blocks_only_clients_that_need_its_keys() {
     let target = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
     let port = target.local_addr().expect("an address").port();
     expect_ok(&source, "SET leaving value");
-    let (mut mover, mut reader) = (source.client(), source.client());
+    let mut mover = source.client();
+    let mut reader = source.client();
     mover.send(format!("MIGRATE 127.0.0.1 {port} leaving 0 600000\r\n").as_bytes()).expect("sent");
     let (mut connection, _) = target.accept().expect("it comes");
     reader.send(b"EXISTS leaving\r\n").expect("sent");

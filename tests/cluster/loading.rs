@@ -11,7 +11,8 @@ pub fn shows(node: &TestServer, field: &str) -> bool {
 fn a_replica_that_loads_a_full_sync_describes_the_cluster_and_is_not_offered() {
     let cluster = TestCluster::start(2);
     let (first, second) = (&cluster.nodes[0], &cluster.nodes[1]);
-    let (replica, mut client) = (&cluster.start_replica(0, Redpoll), second.client());
+    let replica = &cluster.start_replica(0, Redpoll);
+    let mut client = second.client();
     let name = replica.id();
     let is_offered = || second.client().run("CLUSTER SLOTS").to_string().contains(&name);
     expect_ok(first, "SET b value");

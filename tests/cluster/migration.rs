@@ -183,7 +183,8 @@ fn no_acknowledged_write_is_lost_when_source_or_target_is_killed() {
     }
     cluster.wait_until_up();
     let rounds = std::env::var("REDPOLL_ROUNDS").map_or(6, |n| n.parse().expect("a number"));
-    let (mut source, mut acknowledged) = (0, 1);
+    let mut source = 0;
+    let mut acknowledged = 1;
     expect_ok(&cluster.nodes[0], "SET {b}count 1");
     for round in 0..rounds {
         let nodes = &mut cluster.nodes;
@@ -303,7 +304,8 @@ fn slots_move_to_valkey_and_back() {
 /// Starts a migration of slot 3300 whose target announces a port of this test. Returns the source,
 /// the target, and the source's connection, which has a small receive buffer.
 fn intercept_migration() -> (TestServer, TestServer, TcpStream) {
-    let (port, bus) = (support::free_port(), support::free_port());
+    let port = support::free_port();
+    let bus = support::free_port();
     let listener = TcpListener::bind(("127.0.0.1", port)).expect("a free port");
     socket2::SockRef::from(&listener).set_recv_buffer_size(256 << 10).expect("a buffer size");
     let directives = format!(

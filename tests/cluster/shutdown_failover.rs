@@ -92,7 +92,8 @@ fn safe_shutdown_is_refused_while_the_node_has_slots() {
 #[test]
 fn primary_serves_writes_while_it_waits_for_a_successor_and_can_abort() {
     let (mut primaries, mut replicas) = cluster(&[Redpoll], &[Redpoll]);
-    let (mut caller, mut other) = (primaries[0].client(), primaries[0].client());
+    let mut caller = primaries[0].client();
+    let mut other = primaries[0].client();
     assert!(other.run("CONFIG SET shutdown-timeout 600").is_ok());
     replicas[0].pause();
     caller.send(b"SHUTDOWN FAILOVER\r\n").expect("sent");

@@ -27,7 +27,8 @@ fn declared_and_undeclared() -> TestCluster {
 #[test]
 fn declaration_lifts_the_limits_on_keys_and_forbids_migrations() {
     let cluster = declared_and_undeclared();
-    let (mut client, other) = (cluster.nodes[0].client(), cluster.nodes[1].id());
+    let mut client = cluster.nodes[0].client();
+    let other = cluster.nodes[1].id();
     let script = "#!lua flags=no-cluster\nreturn redis.call('MSET', 'b', 1, 'c', 2)";
     assert!(client.call(&["EVAL", script, "1", "a"]).is_ok());
     cluster.nodes[0].client().check("SSUBSCRIBE a b => ssubscribe");
@@ -78,7 +79,8 @@ fn declaration_lifts_the_limits_on_keys_and_forbids_migrations() {
 fn node_without_the_declaration_keeps_the_keys_of_database_3() {
     let mut cluster = declared_and_undeclared();
     let [declared, other] = &mut cluster.nodes[..] else { unreachable!() };
-    let (mut writer, first) = (declared.client(), declared.id());
+    let mut writer = declared.client();
+    let first = declared.id();
     writer.check("SELECT 3 => +OK\nSET a 1 => +OK\nCLUSTER RESET => containing keys");
     other.client().check(&format!("CLUSTER REPLICATE {first} => +OK"));
     eventually("the full sync ends", || field(other, "master_link_status") == "up");
@@ -113,7 +115,8 @@ fn primary_starts_without_the_declaration_only_after_it_was_turned_off() {
     wait_until_up(&[&node]);
     node.client().check("SELECT 3 => +OK\nMSET a 1 b 2 => +OK");
     node.stop();
-    let (binary, port) = (binary(), node.port().to_string());
+    let binary = binary();
+    let port = node.port().to_string();
     let command = [&binary, "server", "--bind", "127.0.0.1", "--port", &port];
     let mut undeclared = Program::start(node.directory(), &[&command[..], &plain].concat());
     assert!(!undeclared.wait().success() && undeclared.output().contains("cluster-single-shard"));
@@ -180,7 +183,8 @@ fn database_3_survives_restarts_and_failovers() {
 #[test]
 fn database_3_survives_backup_and_the_replacement_of_nodes() {
     let mut nodes = shard_with_database_3(&[]);
-    let (directory, primary) = (tempfile::tempdir().expect("a directory"), nodes[0].address());
+    let directory = tempfile::tempdir().expect("a directory");
+    let primary = nodes[0].address();
     assert_eq!(done(&format!("check {primary} --json")), "[]\n");
     assert!(done(&format!("info {primary}")).contains("2 keys in 1 shard"));
     done(&format!("backup {primary} {}", directory.path().display()));

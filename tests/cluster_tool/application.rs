@@ -57,7 +57,8 @@ impl Application {
     #[track_caller]
     pub fn round(&mut self) {
         self.rounds += 1;
-        let (tag, n) = (self.tag.clone(), self.rounds);
+        let tag = self.tag.clone();
+        let n = self.rounds;
         let count = self.run(&[format!("INCR {{{tag}}}:count")]);
         assert_eq!(count, [Value::Int(n)], "{tag}: a lost or doubled increment");
         let length = self.run(&[format!("RPUSH {{{tag}}}:list {n}")]);

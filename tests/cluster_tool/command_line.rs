@@ -66,7 +66,8 @@ fn errors_never_contain_the_password() {
     let cluster = TestCluster::start(1);
     // This server repeats the arguments of AUTH in its error.
     let without_auth = TestServer::start(&["--rename-command", "AUTH", "LOGIN"]);
-    let (node, other) = (address(&cluster.nodes[0]), address(&without_auth));
+    let node = address(&cluster.nodes[0]);
+    let other = address(&without_auth);
     let lines = [
         format!("info redis://admin:sesame@{node}"),
         format!("info rediss://admin:sesame@{node}"),

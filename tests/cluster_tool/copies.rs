@@ -138,7 +138,8 @@ fn one_database_of_many_is_imported() {
         assert!(client.run(command).is_ok());
     }
     let cluster = TestCluster::start(2);
-    let (node, from) = (cluster.addresses().remove(0), format!("127.0.0.1:{}", source.port()));
+    let node = cluster.addresses().remove(0);
+    let from = format!("127.0.0.1:{}", source.port());
     let unsaid = run(&["import", &node, "--from", &from]);
     assert!(unsaid.code == 2 && unsaid.err.contains("--database"), "{unsaid:?}");
     done(&["import", &node, "--from", &from, "--database", "3"]);

@@ -19,7 +19,8 @@ fn nodes_come_and_go() {
     let other = if Redis.is_installed() { Redis } else { Redpoll };
     let cluster = TestCluster::start(3);
     let new = TestCluster::unjoined(&[Redpoll, other]);
-    let (nodes, new_nodes) = (cluster.addresses(), new.addresses());
+    let nodes = cluster.addresses();
+    let new_nodes = new.addresses();
     for number in 0..100 {
         let reply = cluster.nodes[0].client().run(&format!("SET {{b}}{number} {number}"));
         assert!(reply.is_ok(), "slot 3300 is the first node's: {reply}");
@@ -57,7 +58,8 @@ fn nodes_come_and_go() {
 fn replicas_take_over_from_dead_primaries() {
     let mut cluster = TestCluster::start(3);
     let mut replicas = TestCluster::unjoined(&[Redpoll, Redpoll]);
-    let (nodes, spare) = (cluster.addresses(), replicas.addresses());
+    let nodes = cluster.addresses();
+    let spare = replicas.addresses();
     assert!(cluster.nodes[0].client().run("SET {b} kept").is_ok());
     for (replica, primary) in spare.iter().zip(&nodes) {
         done(&["add-node", replica, &nodes[2], "--replica-of", primary]);
@@ -175,7 +177,8 @@ fn live_primaries_of_each_product_are_replaced_without_losing_a_write() {
     let kinds = [Redis, Valkey91, Redpoll].map(|it| if it.is_installed() { it } else { Redpoll });
     let cluster = TestCluster::of(&kinds);
     let mut spare = TestCluster::unjoined(&[Redpoll; 3]);
-    let (nodes, new_nodes) = (cluster.addresses(), spare.addresses());
+    let nodes = cluster.addresses();
+    let new_nodes = spare.addresses();
     assert_eq!(run(&["replace-node", &nodes[0], &new_nodes[0]]).code, 4, "it asks first");
     replace_under_writes(&cluster.nodes[0], &spare.nodes[0]);
     assert!(done(&["replace-node", &nodes[0], &new_nodes[0]]).contains("nothing to do"));
@@ -197,7 +200,8 @@ fn live_primaries_of_each_product_are_replaced_without_losing_a_write() {
 fn every_kind_of_member_is_replaced_in_a_shard_with_min_replicas_to_ack() {
     let mut cluster = TestCluster::start(3);
     let mut spare = TestCluster::unjoined(&[Redpoll; 5]);
-    let (nodes, new_nodes) = (cluster.addresses(), spare.addresses());
+    let nodes = cluster.addresses();
+    let new_nodes = spare.addresses();
     let port = cluster.nodes[2].port().to_string();
     let replace = |old: &str, new: &str| run(&["replace-node", old, new, "-p", &port, "--yes"]);
     let require_ack = |node: &TestServer| expect_ok(node, "CONFIG SET min-replicas-to-ack 1");
@@ -222,7 +226,8 @@ fn every_kind_of_member_is_replaced_in_a_shard_with_min_replicas_to_ack() {
         }
         let replaced = replace(&new_nodes[old], &new_nodes[new]);
         assert_eq!(replaced.code, 0, "{replaced:?}");
-        let (primary, new) = (&spare.nodes[primary], &spare.nodes[new]);
+        let primary = &spare.nodes[primary];
+        let new = &spare.nodes[new];
         assert!(!primary.log().contains("GIVE-UP-DATA"), "CLUSTER FORGET is enough");
         assert_eq!(replication(new, "master_port"), primary.port().to_string());
         assert!(replication(primary, "shard_members").contains(&new.id()));

@@ -12,7 +12,8 @@ use crate::cluster_tool::{command, done, run};
 
 /// Puts values of 10 KB into slot 3300, which the first node owns.
 fn fill(cluster: &TestCluster, keys: usize) {
-    let (mut client, value) = (cluster.nodes[0].client(), "v".repeat(10_000));
+    let mut client = cluster.nodes[0].client();
+    let value = "v".repeat(10_000);
     for key in 0..keys {
         assert!(client.run(&format!("SET {{b}}{key} {value}")).is_ok());
     }
@@ -69,7 +70,8 @@ fn target_that_evicts_keys_for_the_slots_is_reported() {
     fill(&cluster, 500);
     let reshard =
         |from: &str, to: &str| run(&["reshard", from, "--to", to, "--range", "3300", "-y"]);
-    let (mut target, value) = (cluster.nodes[1].client(), "v".repeat(10_000));
+    let mut target = cluster.nodes[1].client();
+    let value = "v".repeat(10_000);
     for key in 0..1000 {
         assert!(target.run(&format!("SET {{a}}{key} {value}")).is_ok());
     }
@@ -85,7 +87,9 @@ fn target_that_evicts_keys_for_the_slots_is_reported() {
 #[test]
 fn migration_that_fails_because_the_target_stalls_is_started_again() {
     let cluster = TestCluster::start(2);
-    let (nodes, source, target) = (cluster.addresses(), &cluster.nodes[0], &cluster.nodes[1]);
+    let nodes = cluster.addresses();
+    let source = &cluster.nodes[0];
+    let target = &cluster.nodes[1];
     fill(&cluster, 100);
     set(source, "cluster-migration-max-rate 10kb");
     let mut tool = command(&["reshard", &nodes[0], "--to", &nodes[1], "--range", "3300", "-y"]);
@@ -130,8 +134,8 @@ fn interrupt_reports_what_it_waits_for_and_what_is_still_running() {
         });
 
         interrupt(&tool);
-        let (mut stderr, mut printed) =
-            (BufReader::new(tool.stderr.take().unwrap()), String::new());
+        let mut stderr = BufReader::new(tool.stderr.take().unwrap());
+        let mut printed = String::new();
         stderr.read_line(&mut printed).expect("a line");
         assert!(printed.contains("waiting for the slots that are moving"), "{printed}");
         let expected = if is_repeated {

@@ -167,7 +167,8 @@ fn keys_of_all_databases_move_with_their_slot() {
     if !Valkey91.is_installed() {
         return;
     }
-    let (three, two) = (["--cluster-databases", "3"], ["--cluster-databases", "2"]);
+    let three = ["--cluster-databases", "3"];
+    let two = ["--cluster-databases", "2"];
     let nodes = cluster_with(&[(Valkey91, &three), (Valkey91, &three), (Valkey91, &two)], &[]);
     let owner = nodes.iter().position(|node| node.client().run("SET {b}0 zero").is_ok());
     let (first, second) = match owner {

@@ -82,9 +82,11 @@ fn heavy_slot_is_reported_and_the_other_keys_are_balanced() {
 #[test]
 fn declined_or_outdated_plan_is_not_performed() {
     let cluster = TestCluster::start(2);
-    let (nodes, directory) = (cluster.addresses(), tempfile::tempdir().expect("a directory"));
+    let nodes = cluster.addresses();
+    let directory = tempfile::tempdir().expect("a directory");
     let plan = directory.path().join("plan.json");
-    let (path, drain) = (plan.to_string_lossy(), format!("{}=0", nodes[1]));
+    let path = plan.to_string_lossy();
+    let drain = format!("{}=0", nodes[1]);
     let rebalance = ["rebalance", &nodes[0], "--plan", &path];
     let draining = [&rebalance[..], &["--weight", &drain]].concat();
     let dry_run = [&draining[..], &["--dry-run"]].concat();
@@ -114,7 +116,8 @@ fn declined_or_outdated_plan_is_not_performed() {
 #[test]
 fn plan_file_without_its_options_is_resumed() {
     let cluster = TestCluster::start(2);
-    let (nodes, directory) = (cluster.addresses(), tempfile::tempdir().expect("a directory"));
+    let nodes = cluster.addresses();
+    let directory = tempfile::tempdir().expect("a directory");
     let [from, to] = [0, 1].map(|at| cluster.nodes[at].client().run("CLUSTER MYID").text());
     let plan = directory.path().join("plan.json");
     let line = serde_json::json!({
@@ -135,7 +138,8 @@ fn plan_file_without_its_options_is_resumed() {
 #[test]
 fn slots_move_only_from_the_named_sources() {
     let cluster = TestCluster::start(3);
-    let (nodes, directory) = (cluster.addresses(), tempfile::tempdir().expect("a directory"));
+    let nodes = cluster.addresses();
+    let directory = tempfile::tempdir().expect("a directory");
     let plan = directory.path().join("plan.json").to_string_lossy().into_owned();
     let [first, third] = [0, 2].map(|at| format!("{}=0", nodes[at]));
     done(&["rebalance", &nodes[0], "--weight", &first, &third, "--plan", &plan, "--dry-run"]);

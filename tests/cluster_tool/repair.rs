@@ -47,7 +47,8 @@ fn fix_completes_an_interrupted_migration() {
 fn fix_gives_up_only_nodes_that_are_lost() {
     let mut cluster = TestCluster::start(4);
     let replica = TestCluster::unjoined(&[Redpoll]);
-    let (nodes, spare) = (cluster.addresses(), replica.addresses().remove(0));
+    let nodes = cluster.addresses();
+    let spare = replica.addresses().remove(0);
     assert!(cluster.nodes[0].client().run("SET {b} kept").is_ok());
     done(&["add-node", &spare, &nodes[3], "--replica-of", &nodes[0]]);
 
@@ -82,7 +83,9 @@ fn fix_gives_up_only_nodes_that_are_lost() {
 fn unsynced_replica_is_an_error_and_is_not_promoted_by_default() {
     let cluster = TestCluster::start(3);
     let spare = TestCluster::unjoined(&[Redpoll]);
-    let (nodes, name, replica) = (cluster.addresses(), &spare.addresses()[0], &spare.nodes[0]);
+    let nodes = cluster.addresses();
+    let name = &spare.addresses()[0];
+    let replica = &spare.nodes[0];
     expect_ok(&cluster.nodes[0], "SET {b} kept");
     done(&["add-node", name, &nodes[0]]);
     expect_ok(replica, "CONFIG SET masteruser nobody masterauth hunter2");
@@ -149,7 +152,8 @@ fn check_reports_differences_between_nodes_but_not_between_products() {
 fn a_frozen_node_and_a_replica_of_a_forgotten_primary_are_inspected() {
     let cluster = TestCluster::start(3);
     let mut spare = TestCluster::unjoined(&[Redpoll; 2]);
-    let (entry, names) = (&cluster.addresses()[0], spare.addresses());
+    let entry = &cluster.addresses()[0];
+    let names = spare.addresses();
     done(&["add-node", &names[0], entry]);
     done(&["add-node", &names[1], entry, "--replica-of", &names[0]]);
     spare.nodes[0].kill();

@@ -20,7 +20,8 @@ fn keys(node: &TestServer) -> i64 {
 
 #[test]
 fn replace_node_keeps_the_old_primary_until_the_new_one_is_fit() {
-    let (cluster, spare) = (TestCluster::start(3), TestCluster::unjoined(&[Redpoll]));
+    let cluster = TestCluster::start(3);
+    let spare = TestCluster::unjoined(&[Redpoll]);
     let (old, new) = (&cluster.nodes[0], &spare.nodes[0]);
     let replace = ["replace-node", &address(old), &address(new), "--yes"];
     expect_ok(old, "SET {b} kept");
@@ -49,7 +50,9 @@ fn replica_that_synced_with_another_node_is_not_promoted() {
     }
     let mut cluster = TestCluster::of(&[Redis, Redpoll, Redpoll]);
     let spare = TestCluster::unjoined(&[Redis]);
-    let (nodes, replica, old) = (cluster.addresses(), &spare.nodes[0], cluster.nodes[0].id());
+    let nodes = cluster.addresses();
+    let replica = &spare.nodes[0];
+    let old = cluster.nodes[0].id();
     expect_ok(&cluster.nodes[0], "CONFIG SET repl-diskless-sync-delay 0");
     expect_ok(&cluster.nodes[0], "SET {b} lost");
     expect_ok(replica, "CONFIG SET cluster-replica-no-failover yes");
@@ -73,8 +76,10 @@ fn replica_that_synced_with_another_node_is_not_promoted() {
 
 #[test]
 fn shard_without_a_quorum_is_diagnosed_and_repaired_only_by_giving_up_data() {
-    let (mut cluster, mut spare) = (TestCluster::start(3), TestCluster::unjoined(&[Redpoll; 3]));
-    let (nodes, new_nodes) = (cluster.addresses(), spare.addresses());
+    let mut cluster = TestCluster::start(3);
+    let mut spare = TestCluster::unjoined(&[Redpoll; 3]);
+    let nodes = cluster.addresses();
+    let new_nodes = spare.addresses();
     for node in spare.nodes.iter().chain(&cluster.nodes[..1]) {
         expect_ok(node, "CONFIG SET min-replicas-to-ack 1");
     }
@@ -101,7 +106,8 @@ fn shard_without_a_quorum_is_diagnosed_and_repaired_only_by_giving_up_data() {
 
 /// A cluster of three primaries, and the replicas of the first two, which have the guarantee.
 fn guaranteed_cluster() -> (TestCluster, TestCluster) {
-    let (cluster, spare) = (TestCluster::start(3), TestCluster::unjoined(&[Redpoll; 2]));
+    let cluster = TestCluster::start(3);
+    let spare = TestCluster::unjoined(&[Redpoll; 2]);
     for (primary, replica) in cluster.nodes.iter().zip(&spare.nodes) {
         for node in [primary, replica] {
             expect_ok(node, "CONFIG SET min-replicas-to-ack 1 min-replicas-ack-timeout 0");
@@ -117,7 +123,8 @@ fn guaranteed_cluster() -> (TestCluster, TestCluster) {
 #[test]
 fn slots_released_to_a_lost_shard_are_taken_back_only_on_request() {
     let (mut cluster, mut spare) = guaranteed_cluster();
-    let (entry, target) = (address(&cluster.nodes[0]), cluster.nodes[1].id());
+    let entry = address(&cluster.nodes[0]);
+    let target = cluster.nodes[1].id();
     expect_ok(&cluster.nodes[0], "SET {b} kept");
     // The source does not grant the slot to the target until its replica has the release entry.
     spare.nodes[0].pause();
@@ -163,7 +170,8 @@ fn shard_whose_members_run_without_their_data_is_repaired_only_on_request() {
 #[test]
 fn restarted_replica_of_a_lost_primary_is_promoted_with_its_snapshot() {
     let (mut cluster, mut spare) = guaranteed_cluster();
-    let (entry, replica) = (address(&cluster.nodes[2]), &mut spare.nodes[0]);
+    let entry = address(&cluster.nodes[2]);
+    let replica = &mut spare.nodes[0];
     expect_ok(&cluster.nodes[0], "SET {b} kept");
     expect_ok(replica, "SAVE");
     replica.kill();
@@ -184,8 +192,10 @@ fn restarted_replica_of_a_lost_primary_is_promoted_with_its_snapshot() {
 fn recovering_replica_with_more_data_is_preferred_to_an_intact_one() {
     let (mut cluster, mut spare) = guaranteed_cluster();
     let mut stale = TestCluster::unjoined(&[Redpoll]);
-    let (entry, primary) = (address(&cluster.nodes[2]), &mut cluster.nodes[0]);
-    let (stale, recent) = (&mut stale.nodes[0], &mut spare.nodes[0]);
+    let entry = address(&cluster.nodes[2]);
+    let primary = &mut cluster.nodes[0];
+    let stale = &mut stale.nodes[0];
+    let recent = &mut spare.nodes[0];
     expect_ok(stale, "CONFIG SET min-replicas-to-ack 1");
     done(&["add-node", &address(stale), &address(primary), "--replica-of", &primary.id()]);
     eventually("the shard has three members", || {
@@ -212,8 +222,10 @@ fn recovering_replica_with_more_data_is_preferred_to_an_intact_one() {
 
 #[test]
 fn two_dead_members_of_three_are_replaced_in_turn() {
-    let (mut cluster, mut spare) = (TestCluster::start(3), TestCluster::unjoined(&[Redpoll; 4]));
-    let (nodes, new_nodes) = (cluster.addresses(), spare.addresses());
+    let mut cluster = TestCluster::start(3);
+    let mut spare = TestCluster::unjoined(&[Redpoll; 4]);
+    let nodes = cluster.addresses();
+    let new_nodes = spare.addresses();
     for node in spare.nodes.iter().chain(&cluster.nodes[..1]) {
         expect_ok(node, "CONFIG SET min-replicas-to-ack 2");
     }
@@ -262,7 +274,8 @@ fn last_replica_is_removed_and_check_names_the_remedy() {
     let (cluster, spare) = guaranteed_cluster();
     let (primary, replica) = (&cluster.nodes[0], &spare.nodes[0]);
     expect_ok(primary, "SET {b} kept");
-    let (entry, name) = (address(primary), address(replica));
+    let entry = address(primary);
+    let name = address(replica);
     assert!(done(&["del-node", &entry, &name, "--yes"]).contains("will take no writes"));
     assert_eq!(replication(primary, "shard_members"), primary.id());
     fails(&["check", &entry], 3, "add a replica");
@@ -276,8 +289,10 @@ fn last_replica_is_removed_and_check_names_the_remedy() {
 fn check_finds_stranded_keys_and_del_node_finishes_started_migrations() {
     let cluster = TestCluster::start(2);
     let spare = TestCluster::unjoined(&[Redpoll]);
-    let (owner, other) = (&cluster.nodes[0], &spare.nodes[0]);
-    let (entry, name) = (address(owner), address(other));
+    let owner = &cluster.nodes[0];
+    let other = &spare.nodes[0];
+    let entry = address(owner);
+    let name = address(other);
     done(&["add-node", &name, &entry]);
     let open = |from: &TestServer, to: &TestServer| {
         expect_ok(to, &format!("CLUSTER SETSLOT 3300 IMPORTING {}", from.id()));
@@ -326,7 +341,9 @@ fn reshard_closes_a_slot_whose_source_missed_the_ownership_change() {
         return;
     }
     let cluster = TestCluster::of(&[Redis; 3]);
-    let (nodes, from, to) = (cluster.addresses(), &cluster.nodes[0], &cluster.nodes[2]);
+    let nodes = cluster.addresses();
+    let from = &cluster.nodes[0];
+    let to = &cluster.nodes[2];
     expect_ok(to, &format!("CLUSTER SETSLOT 0 IMPORTING {}", from.id()));
     expect_ok(from, &format!("CLUSTER SETSLOT 0 MIGRATING {}", to.id()));
     expect_ok(to, &format!("CLUSTER SETSLOT 0 NODE {}", to.id()));

@@ -85,10 +85,12 @@ pub struct Writers {
 impl Writers {
     /// Sets `keys` keys whose names start with `prefix`, and then starts the threads.
     pub fn start(seed: u64, ports: &[u16], prefix: &str, keys: usize) -> Writers {
-        let (shared, mut rng) = (Arc::new(Shared::default()), Rng::from_seed(seed));
+        let shared = Arc::new(Shared::default());
+        let mut rng = Rng::from_seed(seed);
         let start = |writer: usize| {
-            let (shared, mut rng, mut client) =
-                (shared.clone(), rng.fork(), RetryingClient::new(ports));
+            let shared = shared.clone();
+            let mut rng = rng.fork();
+            let mut client = RetryingClient::new(ports);
             let name = |key| format!("{prefix}{{{}}}{key}", key / WRITERS % TAGS);
             let keys: Vec<String> = (writer..keys).step_by(WRITERS).map(name).collect();
             keys.iter().for_each(|key| shared.write(writer, &mut client, key, false));
@@ -152,7 +154,8 @@ impl History {
     /// Returns the number of keys that exist.
     #[track_caller]
     pub fn assert_state_within(&self, window: RangeInclusive<Moment>, ports: &[u16]) -> i64 {
-        let (mut client, mut existing) = (RetryingClient::new(ports), 0);
+        let mut client = RetryingClient::new(ports);
+        let mut existing = 0;
         for (key, writes) in &self.0 {
             let first = writes.iter().rposition(|write| write.acknowledged < *window.start());
             let possible = writes[first.unwrap_or(0)..].iter().filter(|it| it.sent < *window.end());
@@ -272,7 +275,8 @@ impl Shards {
             info.lines().find_map(|line| line.strip_prefix("master_repl_offset:")?.parse().ok())
         };
         let replication = |node: &TestServer| node.client().run("INFO replication").text();
-        let (replica, written) = (&self.cluster.nodes[self.replica], replication(self.primary(0)));
+        let replica = &self.cluster.nodes[self.replica];
+        let written = replication(self.primary(0));
         let knows_replica = |node| {
             nodes_seen_by(node).iter().any(|it| it.port == replica.port() && it.has_flag("slave"))
         };

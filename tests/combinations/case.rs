@@ -111,7 +111,8 @@ impl Case {
         (at.seed, &at.command.name, at.context, nodes.mode).hash(&mut hasher);
         let id = hasher.finish();
         let pair = ((id % ROUNDS + at.round * STRIDE) % ROUNDS) as usize;
-        let (state, size) = (KeyState::ALL[pair / SIZES], size(pair % SIZES));
+        let state = KeyState::ALL[pair / SIZES];
+        let size = size(pair % SIZES);
         let rng = &mut Rng::with_seed(id ^ at.round);
         let now = UNIX_EPOCH.elapsed().expect("after 1970").as_secs();
         let (request, parameters) = at.command.generate_with_parameters(rng, now, 5);

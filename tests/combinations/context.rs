@@ -57,7 +57,8 @@ impl Context {
 /// The requests that run the case's request in its context.
 fn requests(case: &Case) -> Vec<Request> {
     let line = |line: &str| request(line, &case.other_key, b"");
-    let (own, other) = (case.request.clone(), line("APPEND K x"));
+    let own = case.request.clone();
+    let other = line("APPEND K x");
     let with_other = [&case.keys[..], std::slice::from_ref(&case.other_key)].concat();
     let script = |command: &str, body: &str, keys: &[Vec<u8>]| {
         let head = [command.into(), body.into(), keys.len().to_string().into()];

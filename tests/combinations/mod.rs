@@ -96,7 +96,9 @@ fn run(mode: Mode) {
     let seed = variable("REDPOLL_COMBINATION_SEED").unwrap_or(1);
     let first = variable("REDPOLL_COMBINATION_ROUND").unwrap_or(0);
     let duration = Duration::from_secs(variable("REDPOLL_COMBINATION_SECONDS").unwrap_or(0));
-    let (mut nodes, mut tally, began) = (Nodes::start(mode), Tally::default(), Instant::now());
+    let mut nodes = Nodes::start(mode);
+    let mut tally = Tally::default();
+    let began = Instant::now();
     let commands = commands(&nodes);
     for round in first.. {
         for commands in commands.chunks(COMMANDS_PER_CHECK) {
@@ -111,7 +113,8 @@ fn run(mode: Mode) {
             }
         }
         if began.elapsed() >= duration {
-            let (cases, accepted) = (tally.cases, tally.accepted);
+            let cases = tally.cases;
+            let accepted = tally.accepted;
             println!(
                 "{mode:?}: rounds {first} to {round}, {cases} cases, {accepted} without an error"
             );

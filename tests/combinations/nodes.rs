@@ -49,7 +49,8 @@ impl Nodes {
         settings.extend(["--cluster-enabled", if mode == Mode::Cluster { "yes" } else { "no" }]);
         let replica = TestServer::start(&settings);
         let primary = TestServer::start(&[&settings[..], &["--appendonly", "yes"]].concat());
-        let (mut client, mut of_replica) = (primary.client(), replica.client());
+        let mut client = primary.client();
+        let mut of_replica = replica.client();
         if mode == Mode::Cluster {
             expect_ok(&mut client, "CLUSTER ADDSLOTSRANGE 0 16383");
             add_replica(&replica, &primary);
@@ -126,7 +127,8 @@ impl Nodes {
         if self.mode == Mode::Cluster {
             expect_ok(replica, "READONLY");
         }
-        let (client, mut found) = (&mut self.client, Vec::new());
+        let client = &mut self.client;
+        let mut found = Vec::new();
         let read =
             |client: &mut Client| -> Contents { contents_without(&[], databases.clone(), client) };
         let is_equal = until(DEFAULT_TIMEOUT, || {

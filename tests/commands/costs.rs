@@ -41,7 +41,9 @@ fn difference_is_the_same_with_few_and_many_small_operands() {
     for (last, numbers) in (1..).zip(operands) {
         fill(&mut server, last, numbers.clone());
         left = &left - &numbers.map(member).collect::<BTreeSet<_>>();
-        let (sets, sorted, count) = (keys("s", last), keys("z", last), last + 2);
+        let sets = keys("s", last);
+        let sorted = keys("z", last);
+        let count = last + 2;
         for line in [
             format!("SDIFF {sets} missing"),
             format!("ZDIFF {count} {sorted} missing"),
@@ -77,7 +79,9 @@ fn set_operations_do_not_cost_members_times_keys() {
     fill(&mut server, 0, 0..10_000);
     (1..=KEYS).for_each(|name| fill(&mut server, name, name..name + 2));
     let lines = |last: usize| {
-        let (sets, sorted, count) = (keys("s", last), keys("z", last), last + 1);
+        let sets = keys("s", last);
+        let sorted = keys("z", last);
+        let count = last + 1;
         [
             format!("SDIFF {sets}"),
             format!("SUNION {sets}"),
@@ -87,14 +91,16 @@ fn set_operations_do_not_cost_members_times_keys() {
         ]
     };
     for (few, many) in lines(4).iter().zip(lines(KEYS)) {
-        let (short, long) = (duration(&mut server, few), duration(&mut server, &many));
+        let short = duration(&mut server, few);
+        let long = duration(&mut server, &many);
         assert!(long < short * 15, "{few}: {short:?}, and {long:?} with {KEYS} keys");
     }
 }
 
 #[test]
 fn headers_between_shared_values_take_little_memory() {
-    let (mut queue, mut encoder) = (OutputQueue::new(), Encoder::default());
+    let mut queue = OutputQueue::new();
+    let mut encoder = Encoder::default();
     let value = Bytes::from(vec![b'x'; 64 * 1024]);
     (0..100).for_each(|_| encoder.bulk_shared(value.clone()));
     queue.take_from(&mut encoder);

@@ -76,7 +76,9 @@ fn hscan_returns_every_field_present_throughout() {
     for field in 0..3000 {
         server.run(&format!("HSET h stays{field} v goes{field} v"));
     }
-    let (mut cursor, mut seen, mut turn) = ("0".to_string(), BTreeSet::new(), 0);
+    let mut cursor = "0".to_string();
+    let mut seen = BTreeSet::new();
+    let mut turn = 0;
     loop {
         let Value::Array(page) = server.run(&format!("HSCAN h {cursor} COUNT 20 MATCH stays*"))
         else {

@@ -57,7 +57,8 @@ fn databases_are_isolated() {
 
 #[test]
 fn conditions_decide_whether_an_expiry_is_replaced() {
-    let (early, late) = (FUTURE, FUTURE + 1000);
+    let early = FUTURE;
+    let late = FUTURE + 1000;
     for (old, condition, new, replaced) in [
         (None, "NX", early, true),
         (Some(early), "NX", late, false),
@@ -104,7 +105,9 @@ fn scan_returns_every_key_present_throughout() {
         server.run(&format!("SET stays{number} v"));
         server.run(&format!("SET {{crowded}}goes{number} v"));
     }
-    let (mut cursor, mut seen, mut turn) = ("0".to_string(), BTreeSet::new(), 0);
+    let mut cursor = "0".to_string();
+    let mut seen = BTreeSet::new();
+    let mut turn = 0;
     loop {
         let Value::Array(page) = server.run(&format!("SCAN {cursor} COUNT 30 MATCH stays*")) else {
             panic!("an array");

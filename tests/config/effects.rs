@@ -119,10 +119,12 @@ fn settings_without_effect_that_can_mislead_are_warned_of() {
 
 #[test]
 fn oom_score_follows_the_setting_and_the_role() {
-    let (server, primary) = (start("--oom-score-adj-values 7 1500 800"), start(""));
+    let server = start("--oom-score-adj-values 7 1500 800");
+    let primary = start("");
     let path = format!("/proc/{}/oom_score_adj", server.pid());
     let score = || fs::read_to_string(&path).expect("a score").trim().parse::<i32>().expect("it");
-    let (original, mut client) = (score(), server.client());
+    let original = score();
+    let mut client = server.client();
     for (command, expected) in [
         ("CONFIG SET oom-score-adj yes", original + 7),
         (&format!("REPLICAOF 127.0.0.1 {}", primary.port()), 1000),
@@ -193,7 +195,8 @@ fn a_cluster_that_is_down_serves_what_the_settings_allow() {
 #[test]
 fn a_forgotten_node_is_blacklisted_for_the_configured_time() {
     let cluster = TestCluster::start(1);
-    let (node, mut client) = (&cluster.nodes[0], cluster.nodes[0].client());
+    let node = &cluster.nodes[0];
+    let mut client = cluster.nodes[0].client();
     // FORGET of an unknown node succeeds only while it is blacklisted.
     for (ttl, is_blacklisted) in [(0, false), (i64::MAX, true)] {
         let mut other = TestCluster::unjoined(&[Redpoll]).nodes.remove(0);
@@ -213,7 +216,8 @@ fn a_forgotten_node_is_blacklisted_for_the_configured_time() {
 #[test]
 fn a_bus_link_is_dropped_at_its_buffer_limit() {
     let cluster = TestCluster::start(2);
-    let (mut client, message) = (cluster.nodes[0].client(), "x".repeat(1 << 20));
+    let mut client = cluster.nodes[0].client();
+    let message = "x".repeat(1 << 20);
     ok(&mut client, "CONFIG SET cluster-link-sendbuf-limit 2mb");
     cluster.nodes[1].pause();
     (0..30).for_each(|_| drop(client.call(&["PUBLISH", "channel", &message])));

@@ -92,7 +92,8 @@ struct Node {
 
 impl Node {
     fn start(lines: &str) -> Node {
-        let (directory, port) = (tempfile::tempdir().expect("a directory"), free_port());
+        let directory = tempfile::tempdir().expect("a directory");
+        let port = free_port();
         let text = format!(
             "port {port}\nbind 127.0.0.1\nworker-threads 2\nappendonly yes\n\
              repl-diskless-sync-delay 0\n{lines}\n"
@@ -147,7 +148,8 @@ impl Node {
         let part = disk::open(&self.directory.path().join("conf")).expect("the file");
         let loaded = load(&[part], &mut disk::open_included).unwrap_or_else(|it| panic!("{it}"));
         for (setting, _) in settings {
-            let (loaded, live) = (setting.show(&loaded.settings), self.get(setting));
+            let loaded = setting.show(&loaded.settings);
+            let live = self.get(setting);
             assert_eq!(
                 loaded.escape_ascii().to_string(),
                 live.escape_ascii().to_string(),
@@ -178,7 +180,8 @@ fn pair(is_cluster: bool) -> [Node; 2] {
 
 #[test]
 fn a_node_serves_with_each_setting_at_each_extreme() {
-    let ([mut primary, _replica], mut tried) = (pair(false), 0);
+    let [mut primary, _replica] = pair(false);
+    let mut tried = 0;
     for case @ (setting, values) in &cases() {
         if setting.spec.flags.contains(ConfigFlags::NO_EFFECT) {
             continue; // `survive_combinations` covers these settings

@@ -98,8 +98,9 @@ fn defragmentation_pauses_more_often_with_small_steps_and_cycles() {
         eventually("it has ended", || shows("active_defrag_running:0"));
         defrag_waits(&server) - before
     };
-    let (both_small, large_steps, long_cycles) =
-        (waits(1, 0), waits(100_000, 0), waits(1, 100_000));
+    let both_small = waits(1, 0);
+    let large_steps = waits(100_000, 0);
+    let long_cycles = waits(1, 100_000);
     assert!(
         both_small > 3 * large_steps.max(long_cycles),
         "{both_small}, {large_steps}, {long_cycles}"

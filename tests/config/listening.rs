@@ -48,7 +48,8 @@ fn addresses_are_added_while_the_accepting_worker_is_busy() {
 
 #[test]
 fn unavailable_port_leaves_the_old_listeners() {
-    let (server, other) = (TestServer::start(&[]), TestServer::start(&[]));
+    let server = TestServer::start(&[]);
+    let other = TestServer::start(&[]);
     let refused = server.client().run(&format!("CONFIG SET port {}", other.port()));
     let reason = "ERR CONFIG SET failed (possibly related to argument 'port') - Unable to listen \
                   on this port. Check server logs.";
@@ -59,8 +60,10 @@ fn unavailable_port_leaves_the_old_listeners() {
 /// `TestServer` relies on this message to retry when another process has taken its port.
 #[test]
 fn node_logs_an_error_and_exits_if_its_port_is_in_use() {
-    let (port, directory) = (free_port(), tempfile::tempdir().expect("a directory"));
-    let (program, number) = (binary(), port.to_string());
+    let port = free_port();
+    let directory = tempfile::tempdir().expect("a directory");
+    let program = binary();
+    let number = port.to_string();
     let start = || Program::start(directory.path(), &[&program, "server", "--port", &number]);
     let taken = TcpListener::bind(("127.0.0.1", port)).expect("it is free");
     let mut refused = start();

@@ -214,7 +214,8 @@ fn every_setting_is_known_and_has_the_same_default() {
 #[test]
 fn every_value_is_accepted_rejected_and_shown_as_on_redis() {
     let Some(mut pair) = Pair::start() else { return };
-    let (mut wrong, mut differed) = (Vec::new(), [false; DIFFERENCES.len()]);
+    let mut wrong = Vec::new();
+    let mut differed = [false; DIFFERENCES.len()];
     for name in comparable_names() {
         for value in VALUES {
             let before = pair.ours.clone();

@@ -10,7 +10,8 @@ const MEGABYTE: u64 = 1 << 20;
 
 /// Publishes numbered messages until `stop` is set, then an end marker. Returns the count.
 fn publish(node: &TestServer, publisher: usize, stop: &AtomicBool) -> usize {
-    let (mut client, mut sent) = (node.client(), 0);
+    let mut client = node.client();
+    let mut sent = 0;
     let padding = "x".repeat(1000);
     while !stop.load(Ordering::Relaxed) {
         let message = |number| format!("{publisher} {number} {padding}");
@@ -42,7 +43,8 @@ fn publish_flood_stalls_no_client_and_loses_no_message() {
             .map(|number| scope.spawn(move || publish(near, number, stop)))
             .collect();
         let received = scope.spawn(move || {
-            let (mut counts, mut ended) = ([0; PUBLISHERS], 0);
+            let mut counts = [0; PUBLISHERS];
+            let mut ended = 0;
             while ended < PUBLISHERS {
                 let text = listener.read().expect("a message").items()[2].text();
                 let tokens: Vec<&str> = text.split(' ').collect();

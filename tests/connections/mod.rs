@@ -93,8 +93,10 @@ fn maxclients_reserves_file_descriptors_for_the_node() {
 #[test]
 fn timeout_closes_idle_clients_but_not_blocked_or_subscribed_ones() {
     let server = TestServer::start(&[]);
-    let (mut operator, mut idle, mut waiting, mut listening) =
-        (server.client(), server.client(), server.client(), server.client());
+    let mut operator = server.client();
+    let mut idle = server.client();
+    let mut waiting = server.client();
+    let mut listening = server.client();
     let id = waiting.run("CLIENT ID");
     waiting.send(&encode(&["BLPOP", "list", "0"])).expect("sent");
     listening.run("SUBSCRIBE news");
@@ -106,7 +108,8 @@ fn timeout_closes_idle_clients_but_not_blocked_or_subscribed_ones() {
     // Idle time starts at the reply; otherwise the client would time out before its next command.
     assert!(operator.run("RPUSH list element").int() == 1);
     assert_eq!(waiting.read().expect("it still waits").items()[1].text(), "element");
-    let (age, idle) = (listed(&mut operator, &id, "age"), listed(&mut operator, &id, "idle"));
+    let age = listed(&mut operator, &id, "age");
+    let idle = listed(&mut operator, &id, "idle");
     assert!(idle < age, "idle for {idle} of {age} seconds");
     assert_eq!(operator.run("PUBLISH news text").int(), 1);
     assert_eq!(listening.read().expect("it still listens").items()[2].text(), "text");
@@ -129,7 +132,8 @@ fn slow_reader_is_disconnected_at_the_soft_limit() {
 #[test]
 fn client_list_reports_unread_output() {
     let server = TestServer::start(&[]);
-    let (mut reader, mut operator) = (server.client(), server.client());
+    let mut reader = server.client();
+    let mut operator = server.client();
     let id = reader.run("CLIENT ID");
     operator.call(&["SET", "k", &"x".repeat(100_000)]);
     reader.send(&encode(&["GET", "k"]).repeat(500)).expect("the server reads");

@@ -100,7 +100,8 @@ fn replies_keep_their_order_and_content_across_moves() {
 #[test]
 fn session_state_survives_moves() {
     let server = restless(&[]);
-    let (mut client, mut other) = (server.client(), server.client());
+    let mut client = server.client();
+    let mut other = server.client();
     let id = client.run("CLIENT ID").int();
     for line in ["HELLO 3 SETNAME mover", "SELECT 2", "WATCH watched", "MULTI", "SET key 1"] {
         assert!(!client.run(line).is_error(), "{line}");
@@ -120,7 +121,8 @@ fn session_state_survives_moves() {
 #[test]
 fn messages_and_invalidations_wake_a_connection_after_each_move() {
     let server = restless(&[]);
-    let (mut listener, mut writer) = (server.client(), server.client());
+    let mut listener = server.client();
+    let mut writer = server.client();
     for line in ["HELLO 3", "CLIENT TRACKING on", "SUBSCRIBE news"] {
         listener.run(line);
     }
@@ -136,7 +138,8 @@ fn messages_and_invalidations_wake_a_connection_after_each_move() {
 #[test]
 fn waits_end_on_whichever_worker_they_began() {
     let server = restless(&["--appendonly", "yes", "--appendfsync", "always"]);
-    let (mut client, mut other) = (server.client(), server.client());
+    let mut client = server.client();
+    let mut other = server.client();
     for round in 0..4 {
         assert!(client.run("BLPOP queue 0.01").is_null());
         client.send(b"BLPOP queue 0\r\nPING\r\n").expect("the server reads");

@@ -17,7 +17,8 @@ fn peak_bytes(server: &TestServer) -> u64 {
 
 fn filled(directives: &[&str]) -> TestServer {
     let server = TestServer::start(directives);
-    let (mut client, value) = (server.client(), "v".repeat(VALUE_BYTES));
+    let mut client = server.client();
+    let value = "v".repeat(VALUE_BYTES);
     for line in
         ["SET string", "HSET hash f", "SADD set", "ZADD zset 1", "RPUSH list", "XADD stream 1 f"]
     {
@@ -69,7 +70,8 @@ fn a_client_is_closed_before_its_reply_takes_much_more_than_the_limit() {
 #[test]
 fn a_blocked_client_is_closed_when_the_reply_that_serves_it_is_too_large() {
     let server = filled(&["--client-output-buffer-limit", "normal 1mb 0 0"]);
-    let (mut blocked, mut writer) = (server.client(), server.client());
+    let mut blocked = server.client();
+    let mut writer = server.client();
     let line = format!("XREAD BLOCK 0 STREAMS{}{}", " new".repeat(4000), " $".repeat(4000));
     blocked.send(&bytes_of(&[&line])).expect("sent");
     eventually("the client is blocked", || {
@@ -101,8 +103,9 @@ fn a_reply_below_the_limit_or_one_that_is_not_wanted_closes_nothing() {
 #[test]
 fn repeating_a_large_value_inside_one_command_takes_no_memory_for_each_repetition() {
     let server = TestServer::start(&["--client-output-buffer-limit", "normal 16mb 0 0"]);
-    let (mut client, mut tracker, large) =
-        (server.client(), server.client(), "{v}".repeat(1 << 18));
+    let mut client = server.client();
+    let mut tracker = server.client();
+    let large = "{v}".repeat(1 << 18);
     // The bound is the size of 200 copies of the value.
     let is_bounded = || peak_bytes(&server) < 150 << 20;
     tracker.run("HELLO 3");

@@ -9,7 +9,8 @@ use support::{TestServer, Value, encode, eventually};
 #[test]
 fn each_blocking_command_has_its_own_timeout() {
     let server = TestServer::start(&[]);
-    let (mut client, mut other) = (server.client(), server.client());
+    let mut client = server.client();
+    let mut other = server.client();
     client.send(&encode(&["BLPOP", "list", "1000"])).expect("sent");
     eventually("the client is blocked", || {
         other.run("INFO clients").text().contains("blocked_clients:1\r")

@@ -10,7 +10,8 @@ const WRITERS: usize = 3;
 /// Writes `bytes` of values of about `size` bytes under new keys, in pipelines.
 fn write(server: &TestServer, writer: usize, size: usize, bytes: usize) {
     let mut client = server.client();
-    let (value, pipeline) = ("v".repeat(size), (100_000 / size).max(1));
+    let value = "v".repeat(size);
+    let pipeline = (100_000 / size).max(1);
     for round in 0..bytes / size / pipeline {
         let names = (0..pipeline).map(|at| format!("{writer}:{size}:{round}:{at}"));
         let requests: Vec<u8> = names.flat_map(|name| encode(&["SET", &name, &value])).collect();
@@ -36,7 +37,8 @@ fn status_bytes(server: &TestServer, field: &str) -> u64 {
 #[track_caller]
 fn assert_bounded(server: &TestServer) {
     let extra_code = status_bytes(server, "RssFile:").saturating_sub(6 * MIB);
-    let (peak, bound) = (peak_resident_bytes(server), LIMIT * 115 / 100 + 20 * MIB + extra_code);
+    let peak = peak_resident_bytes(server);
+    let bound = LIMIT * 115 / 100 + 20 * MIB + extra_code;
     assert!(peak <= bound, "{} MiB were resident, not {}", peak / MIB, bound / MIB);
 }
 
@@ -141,7 +143,8 @@ fn replica_helps_when_the_thread_is_too_slow() {
     let primary = start("allkeys-random", &["--repl-diskless-sync-delay", "0"]);
     let slow = ["--active-defrag-cycle-min", "1", "--active-defrag-cycle-max", "1"];
     let replica = start("allkeys-random", &slow);
-    let (mut client, mut other) = (primary.client(), replica.client());
+    let mut client = primary.client();
+    let mut other = replica.client();
     ok(&mut other, &format!("REPLICAOF 127.0.0.1 {}", primary.port()));
     eventually("the replica is online", || client.run("INFO").text().contains("state=online"));
     shift_sizes(&primary, &[1200, 1900, 100_000]);

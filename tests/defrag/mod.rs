@@ -52,7 +52,8 @@ fn resident_memory_shrinks_after_scattered_deletions() {
         let server = TestServer::start(&["--activedefrag", "no", "--jemalloc-bg-thread", "no"]);
         let mut client = server.client();
         thin_strings(&mut client, prefix, count, size);
-        let (data, sparse) = (digest(&mut client), server.resident_bytes());
+        let data = digest(&mut client);
+        let sparse = server.resident_bytes();
         eventually("INFO shows the fragmentation", || {
             info(&mut client, "allocator_frag_bytes") > 30 * MIB
         });

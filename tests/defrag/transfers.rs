@@ -54,7 +54,8 @@ fn a_save_has_the_data_of_its_start() {
 #[test]
 fn a_full_sync_copies_the_data() {
     let (primary, replica) = (TestServer::start(&[]), TestServer::start(&[]));
-    let (mut client, mut other) = (primary.client(), replica.client());
+    let mut client = primary.client();
+    let mut other = replica.client();
     fill(&mut client);
     let data = digest(&mut client);
     ok(&mut client, "CONFIG SET rdb-key-save-delay 10000 repl-diskless-sync-delay 0");

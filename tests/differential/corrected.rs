@@ -110,7 +110,8 @@ fn read_without_entries_resets_idle_but_not_inactive() {
 #[test]
 fn blocked_group_reader_gets_nogroup_when_its_stream_expires() {
     for server in servers() {
-        let (mut reader, mut other) = (server.client(), server.client());
+        let mut reader = server.client();
+        let mut other = server.client();
         other.run("XGROUP CREATE x g 0 MKSTREAM");
         reader.send(b"XREADGROUP GROUP g c BLOCK 0 STREAMS x >\r\n").expect("it is connected");
         eventually("it blocks", || other.run("INFO clients").text().contains("blocked_clients:1"));

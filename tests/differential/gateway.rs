@@ -83,7 +83,8 @@ impl Endpoint {
 }
 
 fn command<A: AsRef<[u8]>>(args: &[A]) -> Option<&'static Registered> {
-    let (table, name) = (Table::get(), args.first()?.as_ref());
+    let table = Table::get();
+    let name = args.first()?.as_ref();
     let found = table.find(name)?;
     args.get(1).and_then(|name| table.find_subcommand(found, name.as_ref())).or(Some(found))
 }

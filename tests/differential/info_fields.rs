@@ -37,7 +37,8 @@ fn info_fields_have_the_same_order_as_on_redis() {
         let found = info_fields(server).into_iter();
         found.map(|(section, name, _)| format!("{section} {name}")).collect()
     };
-    let (reference, subject) = (names(&pair.reference), names(&pair.subject));
+    let reference = names(&pair.reference);
+    let subject = names(&pair.subject);
     let mut expected = reference.clone();
     expected.retain(|name| !LEFT_OUT.contains(&name.as_str()) && !name.contains("percentiles"));
     let mut shared = subject;

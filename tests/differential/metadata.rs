@@ -27,7 +27,8 @@ fn shared(pair: &Pair) -> Vec<String> {
 
 /// Sends both servers the same query about each shared command and lists the differences.
 fn differences(pair: &Pair, question: &[&str], protocol: &str) -> Vec<String> {
-    let (mut reference, mut subject) = (pair.reference.client(), pair.subject.client());
+    let mut reference = pair.reference.client();
+    let mut subject = pair.subject.client();
     reference.call(&["HELLO", protocol]);
     subject.call(&["HELLO", protocol]);
     let mut found = Vec::new();
@@ -161,7 +162,8 @@ fn command_docs_are_equal() {
     // The texts are those of Redis 7.0.
     let Some(pair) = Pair::start_with(Oracle::Redis70) else { return };
     expect_none("COMMAND DOCS", &differences(&pair, &["COMMAND", "DOCS"], "3"));
-    let (mut reference, mut subject) = (pair.reference.client(), pair.subject.client());
+    let mut reference = pair.reference.client();
+    let mut subject = pair.subject.client();
     let flat = ["COMMAND", "DOCS", "get"];
     assert_eq!(reference.call(&flat), subject.call(&flat));
 }
@@ -169,7 +171,8 @@ fn command_docs_are_equal() {
 #[test]
 fn keys_are_found_in_the_same_places() {
     let Some(pair) = Pair::start_newer() else { return };
-    let (mut reference, mut subject) = (pair.reference.client(), pair.subject.client());
+    let mut reference = pair.reference.client();
+    let mut subject = pair.subject.client();
     let names: BTreeSet<String> = command_list(&mut subject).collect();
     let mut rng = Rng::with_seed(1);
     let mut found = Vec::new();
@@ -206,7 +209,8 @@ fn keys_are_found_in_the_same_places() {
 #[test]
 fn filtered_command_lists_are_equal() {
     let Some(pair) = Pair::start() else { return };
-    let (mut reference, mut subject) = (pair.reference.client(), pair.subject.client());
+    let mut reference = pair.reference.client();
+    let mut subject = pair.subject.client();
     let both: BTreeSet<String> = shared(&pair).into_iter().collect();
     let mut found = Vec::new();
     let categories = reference.run("ACL CAT").items();

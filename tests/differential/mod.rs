@@ -50,7 +50,8 @@ struct Limits {
 impl Limits {
     /// Limits for a run of this duration. More than 15 findings would mostly be repeats.
     fn seconds(seconds: u64) -> Limits {
-        let (time, time_limit) = (Duration::from_secs(seconds), Duration::from_secs(5));
+        let time = Duration::from_secs(seconds);
+        let time_limit = Duration::from_secs(5);
         Limits { time, scripts: u64::MAX, findings: 15, shrink_time: time_limit, in_cluster: false }
     }
 
@@ -128,7 +129,8 @@ fn the_gateway_of_three_shards_has_equal_replies_within_a_slot() {
 fn explore_gateway(pair: Option<Pair>) {
     let Some(mut pair) = pair else { return };
     let first = number_of("REDPOLL_DIFF_SEED").unwrap_or(1);
-    let (wanted, in_cluster) = (Limits::wanted(), pair.tag().is_some());
+    let wanted = Limits::wanted();
+    let in_cluster = pair.tag().is_some();
     let limits = Limits { in_cluster, scripts: wanted.scripts / 12, ..wanted };
     let (scripts, findings) = explore(&mut pair, first, limits);
     let never = pair.coverage.never(&pair.names);
@@ -180,7 +182,8 @@ fn check_known_differences(oracle: Oracle) {
         let as_step = |line: &String| Step { args: args(line), how: script::How::Once };
         let steps: Vec<Step> = entry.shown_by.iter().map(as_step).collect();
         let found = pair.run(&steps, Mode { listens: true, ..Mode::plain(2) });
-        let (what, because) = (&entry.differs, &entry.because);
+        let what = &entry.differs;
+        let because = &entry.because;
         assert!(
             found.is_err(),
             "differs no longer, take it out of known.txt: {what:?} ({because})"

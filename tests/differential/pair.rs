@@ -145,7 +145,8 @@ impl Pair {
     pub fn script(&mut self, generator: &mut Generator, seed: u64) -> Vec<Step> {
         if let Some(Cluster { tag: Some(tag), .. }) = &mut self.cluster {
             *tag = TAGS[(seed + seed / 3) as usize % TAGS.len()];
-            (generator.in_cluster, generator.tag) = (true, *tag);
+            generator.in_cluster = true;
+            generator.tag = *tag;
         }
         generator.script(seed)
     }

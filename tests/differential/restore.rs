@@ -47,7 +47,8 @@ fn damaged_payloads_do_no_harm() {
     let asked = number_of("REDPOLL_DIFF_SECONDS");
     let first = number_of("REDPOLL_DIFF_SEED").unwrap_or(SEED);
     let deadline = Instant::now() + Duration::from_secs(asked.unwrap_or(0) / 2);
-    let (mut seed, mut judged) = (first, [0u64; 4]);
+    let mut seed = first;
+    let mut judged = [0u64; 4];
     while seed < first + PAYLOADS || Instant::now() < deadline {
         let mut rng = Rng::with_seed(seed);
         let payload = damaged(&mut rng, &payloads);

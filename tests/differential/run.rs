@@ -58,8 +58,10 @@ pub struct Run<'a> {
 
 impl Both {
     fn connect(pair: &Pair) -> Both {
-        let ([_, endpoint], filter) = (pair.endpoints(), Filter::of(pair, false));
-        let (reference, subject) = (pair.reference.client(), endpoint.client());
+        let [_, endpoint] = pair.endpoints();
+        let filter = Filter::of(pair, false);
+        let reference = pair.reference.client();
+        let subject = endpoint.client();
         let shards = endpoint.nodes.iter().filter(|_| pair.tag().is_some());
         let shards = shards.map(|port| Client::connect(*port)).collect();
         let mut both = Both { reference, subject, since: Instant::now(), endpoint, filter, shards };
@@ -95,7 +97,8 @@ impl Both {
 
 impl<'a> Run<'a> {
     pub fn begin(pair: &'a mut Pair, mode: Mode) -> io::Result<Run<'a>> {
-        let (mut main, mut other) = (Both::connect(pair), Both::connect(pair));
+        let mut main = Both::connect(pair);
+        let mut other = Both::connect(pair);
         other.run("FLUSHALL")?;
         main.run(&format!("HELLO {}", mode.protocol))?;
         let policy = if mode.counts_uses { "allkeys-lfu" } else { "noeviction" };
@@ -112,7 +115,8 @@ impl<'a> Run<'a> {
         let changes = changes(&mut other)?;
         let Pair { oracle, known, names, coverage, .. } = pair;
         let oracle = *oracle;
-        let (queued, expired) = (Vec::new(), BTreeSet::new());
+        let queued = Vec::new();
+        let expired = BTreeSet::new();
         Ok(Run {
             oracle,
             known,
@@ -427,7 +431,8 @@ fn read_events(listener: &mut Client, mut markers: usize) -> io::Result<Vec<Stri
 fn scan_on(client: &mut Client, step: &Step, first: Value, size: usize) -> io::Result<Value> {
     const PAGES_MAX: usize = 10_000;
     let at = if step.args[0].eq_ignore_ascii_case(b"scan") { 1 } else { 2 };
-    let (mut page, mut groups) = (first, Vec::new());
+    let mut page = first;
+    let mut groups = Vec::new();
     for _ in 0..PAGES_MAX {
         let parts = match &page {
             Value::Array(parts) if parts.len() == 2 => parts,

@@ -111,7 +111,8 @@ fn most_up_to_date_replica_has_every_kind_of_acknowledged_write() {
     let mut nodes = [(); 3].map(|()| TestServer::start(&directives));
     link(&nodes);
     let mut rng = Rng::with_seed(variable("REDPOLL_ROUNDS_SEED", 1));
-    let (mut answered, rounds) = (0, variable("REDPOLL_ROUNDS", ROUNDS));
+    let mut answered = 0;
+    let rounds = variable("REDPOLL_ROUNDS", ROUNDS);
     for round in 0..rounds {
         let sent = crash(&mut nodes, &verifier, &mut rng);
         promote_most_up_to_date(&mut nodes);

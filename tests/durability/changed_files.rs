@@ -105,7 +105,9 @@ fn member_is_intact_only_with_its_own_base() {
         eventually("the replica has a base of its full sync", || aof(&other, &older).exists());
         let foreign = read(&aof(&other, &older));
         drop(other);
-        let (files, path, list) = (Files::of(&node), aof(&node, &base), aof(&node, "manifest"));
+        let files = Files::of(&node);
+        let path = aof(&node, &base);
+        let list = aof(&node, "manifest");
         let mut cases = vec![
             ("unchanged", &path, read(&path), true),
             // A crash just before the rewrite replaces the manifest leaves this one.
@@ -128,7 +130,8 @@ fn member_is_intact_only_with_its_own_base() {
 
 /// A file in which one byte of this version of the value differs.
 fn with_changed_value(path: &Path, version: u8) -> Vec<u8> {
-    let (mut bytes, middle) = (read(path), [b'x', b'0' + version, b'x']);
+    let mut bytes = read(path);
+    let middle = [b'x', b'0' + version, b'x'];
     let at = bytes.windows(3).position(|it| it == middle).expect("the value");
     bytes[at + 1] = b'9';
     bytes
@@ -140,7 +143,8 @@ fn member_notices_a_write_that_is_missing_from_the_middle_of_its_aof() {
     (1..=3).for_each(|version| write(&node, version));
     node.kill();
     drop(other);
-    let (files, path) = (Files::of(&node), aof(&node, "1.incr.aof"));
+    let files = Files::of(&node);
+    let path = aof(&node, "1.incr.aof");
     let mut text = fs::read_to_string(&path).expect("text");
     assert!(files.is_intact_with(&mut node, &path, text.as_bytes()));
     let (before, after) = text.split_once("x2x").expect("the second write");
@@ -179,7 +183,8 @@ fn member_that_is_killed_during_a_rewrite_is_intact_only_with_all_incremental_fi
     write(&node, 1);
     assert!(node.client().run("CONFIG SET rdb-key-save-delay 2000000000").is_ok());
     eventually("the rewrite starts", || !node.client().run("BGREWRITEAOF").is_error());
-    let (middle, list) = (aof(&node, "1.incr.aof"), aof(&node, "manifest"));
+    let middle = aof(&node, "1.incr.aof");
+    let list = aof(&node, "manifest");
     let all = manifest(&["1.base.rdb", "1.incr.aof", "2.incr.aof"]);
     eventually("the AOF has a new file", || read(&list) == all);
     write(&node, 2);
@@ -213,7 +218,8 @@ fn clean_shutdown_vouches_only_for_the_files_that_it_left() {
         node.stop();
         let foreign = snapshot(&other);
         drop(other);
-        let (files, path) = (Files::of(&node), node.directory().join(name));
+        let files = Files::of(&node);
+        let path = node.directory().join(name);
         let found =
             [read(&path), older, foreign].map(|it| files.is_intact_with(&mut node, &path, &it));
         assert_eq!(found, [true, false, false], "{name}");

@@ -166,7 +166,8 @@ fn pipeline_of_reads_shares_one_barrier() {
 #[test]
 fn connections_of_a_worker_share_one_barrier() {
     let mut first = primary(true);
-    let (mut second, server) = (first.another(0), Arc::clone(&first.server));
+    let mut second = first.another(0);
+    let server = Arc::clone(&first.server);
     let run_worker_task = || {
         server.durability.serve(0, Waker::noop()).inspect(|offset| server.request_ack(*offset));
     };
@@ -346,7 +347,8 @@ fn demoted_server_disconnects_readers_that_knew_it_as_primary() {
 #[test]
 fn manual_failover_confirms_earlier_reads_and_postpones_later_ones() {
     let mut early = primary(true);
-    let (mut late, server) = (early.another(1), Arc::clone(&early.server));
+    let mut late = early.another(1);
+    let server = Arc::clone(&early.server);
     server.durability.serve(0, Waker::noop());
     assert!(send(&mut early, "GET k").is_empty());
     server.conditions.set(Condition::MANUAL_FAILOVER, true);

@@ -80,7 +80,8 @@ fn member_leaves_only_when_its_primary_confirms_and_is_then_replaced() {
 fn member_becomes_an_empty_primary_only_when_its_primary_confirms() {
     let cluster = shard_of_two();
     let [primary, replica] = &cluster.shard[..] else { unreachable!() };
-    let (leave, group) = ("CLUSTER REPLICATE NO ONE", info(replica, "shard_group"));
+    let leave = "CLUSTER REPLICATE NO ONE";
+    let group = info(replica, "shard_group");
     eventually_ok(replica, "CONFIG SET cluster-replica-no-failover yes");
     primary.pause();
     assert!(replica.client().run(leave).to_string().contains("CLUSTER RESET"));

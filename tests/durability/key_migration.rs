@@ -231,7 +231,8 @@ fn key_named_twice_is_sent_once() {
 
 #[test]
 fn migrate_to_another_server_leaves_keys_unresolved() {
-    let ((cluster, target), other) = (with_target(NO_FAILOVER), TestServer::start(&[]));
+    let (cluster, target) = with_target(NO_FAILOVER);
+    let other = TestServer::start(&[]);
     let source = &cluster.shard[open_slot(&cluster, &target, "tag")];
     leave_unresolved(source, &target, "{tag}:a");
     let migrate = |key: &str, db: u8| {
@@ -258,7 +259,8 @@ fn queued_migrate_does_not_exempt_its_transaction() {
         }
         client
     };
-    let (mut unresolved, mut moved) = (queue("DEL {tag}:a"), queue("SET {tag}:b new"));
+    let mut unresolved = queue("DEL {tag}:a");
+    let mut moved = queue("SET {tag}:b new");
     expect_ok(source, &migrate("{tag}:b"));
     leave_unresolved(source, &target, "{tag}:a");
     for reply in [unresolved.run("EXEC"), moved.run("EXEC")] {
@@ -281,7 +283,8 @@ fn transaction_or_script_does_not_write_a_key_that_it_has_migrated() {
         }
         client.run("EXEC").items().iter().map(Value::is_error).collect::<Vec<_>>()
     };
-    let (a, others) = (migrate("{tag}:a"), ["DEL {tag}:b", "SET {tag}:b new"]);
+    let a = migrate("{tag}:a");
+    let others = ["DEL {tag}:b", "SET {tag}:b new"];
     let errors = transact(&[&a, "SET {tag}:a new", &a, others[0], others[1]]);
     assert_eq!(errors, [false, true, false, false, false]);
     assert_eq!(transact(&[&format!("EVAL {script} 1 {{tag}}:b"), others[1]]), [false, true]);

@@ -29,7 +29,8 @@ fn deposed_or_isolated_primary_reports_no_state() {
 
     cluster.shard.iter().for_each(|replica| replica.pause());
     assert!(client.run("CONFIG SET min-replicas-ack-timeout 50").is_ok());
-    let (read, retry) = (client.run("GET k"), client.run("SETNX k other"));
+    let read = client.run("GET k");
+    let retry = client.run("SETNX k other");
     cluster.shard.iter().for_each(|replica| replica.resume());
     assert!(read.is_error_of("TRYAGAIN") && retry.is_error_of("NOACK"), "{read}, {retry}");
     cluster.shard.insert(at, old);
@@ -62,7 +63,8 @@ fn deposed_or_isolated_primary_reports_no_state() {
 #[test]
 fn demoted_server_refuses_scripts_and_transactions_that_may_write() {
     let pair = Pair::start(&["--min-replicas-to-ack", "1", "--linearizable-reads", "yes"]);
-    let (mut script, mut transaction) = (pair.primary.client(), pair.primary.client());
+    let mut script = pair.primary.client();
+    let mut transaction = pair.primary.client();
     assert!(script.run("PING").text() == "PONG" && transaction.run("WATCH k").is_ok());
     assert!(pair.replica.client().run("REPLICAOF NO ONE").is_ok());
     let demote = format!("REPLICAOF 127.0.0.1 {}", pair.replica.port());
@@ -104,7 +106,8 @@ fn aborted_manual_failover_confirms_the_replies_that_waited() {
     let Pair { primary, replica } = Pair::start(&directives.split(' ').collect::<Vec<_>>());
     // Wait for the first replication PING. If it came later, its commit would confirm the reply.
     eventually("the first PING is sent", || info(&primary, "master_repl_offset") != "0");
-    let (mut admin, mut client) = (primary.client(), primary.client());
+    let mut admin = primary.client();
+    let mut client = primary.client();
     assert!(client.run("SET k v").is_ok() && client.run("WATCH k").is_ok());
     assert!(client.run("MULTI").is_ok() && !client.run("GET k").is_error());
     replica.pause();

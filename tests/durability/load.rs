@@ -150,13 +150,16 @@ impl Verifier {
 
     /// Runs `work` while the clients use the keys.
     pub fn during<R>(&self, nodes: &[SocketAddr], replies: Replies, work: impl FnOnce() -> R) -> R {
-        let (stop, next) = (AtomicBool::new(false), AtomicU64::new(0));
+        let stop = AtomicBool::new(false);
+        let next = AtomicU64::new(0);
         let readers = if replies == Replies::Confirmed { READERS } else { 0 };
         thread::scope(|scope| {
             for client in 0..WRITERS + readers {
-                let (stop, next) = (&stop, &next);
+                let stop = &stop;
+                let next = &next;
                 scope.spawn(move || {
-                    let (mut router, mut rng) = (Router::new(nodes).impatient(), next_rng());
+                    let mut router = Router::new(nodes).impatient();
+                    let mut rng = next_rng();
                     while !until(PAUSE, || stop.load(Ordering::Relaxed)) {
                         let tag = rng.usize(..TAGS);
                         if client < WRITERS {
@@ -251,7 +254,8 @@ impl Verifier {
 #[test]
 fn verifier_reports_lost_writes_revived_keys_and_wrong_counts() {
     let server = support::TestServer::start(&[]);
-    let (mut router, mut client) = (Router::new(&[server.address()]), server.client());
+    let mut router = Router::new(&[server.address()]);
+    let mut client = server.client();
     let verifier = Verifier::begin("a", &mut router);
     (0..5).for_each(|number| verifier.write(&mut router, 0, number, 1));
     // A member that was only read is known too.

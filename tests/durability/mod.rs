@@ -138,7 +138,8 @@ fn count_of(client: &mut Client, keys: &[String]) -> i64 {
 /// and how many of them the replica lacks.
 fn crash(pair: &mut Pair, rng: &mut fastrand::Rng) -> (usize, usize) {
     let port = pair.primary.port();
-    let (stop, answers) = (AtomicBool::new(false), AtomicUsize::new(0));
+    let stop = AtomicBool::new(false);
+    let answers = AtomicUsize::new(0);
     let enough = rng.usize(1..ANSWERS_MAX);
     let count = || {
         answers.fetch_add(1, Ordering::Relaxed);
@@ -147,7 +148,9 @@ fn crash(pair: &mut Pair, rng: &mut fastrand::Rng) -> (usize, usize) {
         let writers: Vec<_> = (0..WRITERS)
             .map(|writer| {
                 scope.spawn({
-                    let (stop, count, rng) = (&stop, &count, rng.fork());
+                    let stop = &stop;
+                    let count = &count;
+                    let rng = rng.fork();
                     move || write(port, writer, stop, count, rng)
                 })
             })

@@ -38,7 +38,8 @@ fn latest_view(actions: &[Action]) -> ClusterView {
 
 /// The view of a primary whose cluster is up.
 fn view(own: &str, other: &str) -> ClusterView {
-    let (mut machine, mut actions) = (machine("master -", own, other), Vec::new());
+    let mut machine = machine("master -", own, other);
+    let mut actions = Vec::new();
     for now in [1, 2_002] {
         machine.step(Millis(now), Input::Tick, &mut actions);
     }
@@ -116,7 +117,8 @@ impl LocalKeys for OneKeyPerSlot {
 /// handled the reset, so the reset itself must clear that set.
 #[test]
 fn reset_replica_holds_no_slot_when_its_keys_are_dropped() {
-    let (mut machine, mut actions) = (machine(&format!("slave {PEER}"), "", "0-16383"), Vec::new());
+    let mut machine = machine(&format!("slave {PEER}"), "", "0-16383");
+    let mut actions = Vec::new();
     let empty = SlotState::new(PEER.parse().expect("an ID"), PEER.parse().expect("an ID"));
     let state = Some(Arc::new(SlotState { owned: Slot::all().collect(), ..empty }));
     let slots = Some(SlotStatus { state, ..SlotStatus::default() });

@@ -62,7 +62,8 @@ fn member_that_is_absent_after_a_restart_is_no_problem_and_blocks_no_read() {
 #[test]
 fn node_without_slots_and_replicas_is_unassigned() {
     let nodes = TestCluster::unjoined(&[Kind::Redpoll; 2]).nodes;
-    let (node, replica) = (&nodes[0], &nodes[1]);
+    let node = &nodes[0];
+    let replica = &nodes[1];
     nodes.iter().for_each(|node| eventually_ok(node, "CONFIG SET min-replicas-to-ack 2"));
     wait_for(node, "shard_problem", "unassigned");
     eventually_ok(node, "CLUSTER ADDSLOTS 0");

@@ -65,7 +65,8 @@ fn partition_replaces_a_primary_but_an_isolated_replica_starts_no_election() {
     if rerun_in_namespaces() {
         return;
     }
-    let (hosts, directives) = ([1, 2, 3].map(Machine::new), shards::directives(&LINEARIZABLE));
+    let hosts = [1, 2, 3].map(Machine::new);
+    let directives = shards::directives(&LINEARIZABLE);
     let start = |host| TestServer::start_on(host, Kind::Redpoll, &directives);
     let mut nodes = shards::create(hosts.iter().map(start).collect()).nodes;
     let isolate = |index: usize, is_cut| {

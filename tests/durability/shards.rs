@@ -16,7 +16,8 @@ const WRITERS: usize = 4;
 /// Writes unique keys to whichever node accepts them until `stop` is set. Returns the acknowledged
 /// ones.
 fn write(ports: &[u16], name: &str, stop: &AtomicBool) -> Vec<String> {
-    let (mut at, mut answered) = (0, Vec::new());
+    let mut at = 0;
+    let mut answered = Vec::new();
     let connect = |port: u16| {
         let mut client = Client::try_connect(port).ok()?;
         client.set_read_limit(Duration::from_millis(500));
@@ -48,7 +49,8 @@ fn round(cluster: &mut Cluster, name: &str, happen: impl Fn(&mut TestServer)) ->
     let answered: Vec<String> = std::thread::scope(|scope| {
         let writers: Vec<_> = (0..WRITERS)
             .map(|writer| {
-                let (ports, stop) = (&ports, &stop);
+                let ports = &ports;
+                let stop = &stop;
                 scope.spawn(move || write(ports, &format!("{name}:{writer}"), stop))
             })
             .collect();

@@ -110,7 +110,9 @@ fn slots_survive_failovers_in_a_new_shard_and_on_the_way_back() {
 fn stock_tool_reshards_between_shards_with_the_guarantee() {
     let (cluster, new) = two_shards();
     let source = &cluster.shard[cluster.primary().expect("a primary")];
-    let (address, from, to) = (source.address().to_string(), source.id(), new[0].id());
+    let address = source.address().to_string();
+    let from = source.id();
+    let to = new[0].id();
     let output = Command::new(Kind::Redis.program("cli"))
         .args(["--cluster", "reshard", &address, "--cluster-from", &from, "--cluster-to", &to])
         .args(["--cluster-slots", "20", "--cluster-yes"])

@@ -18,7 +18,8 @@ fn promoted_replica_evicts_large_keys_before_older_small_ones() {
     let settings = ["--maxmemory", "16mb", "--maxmemory-policy", "allkeys-adaptive"];
     let primary = TestServer::start(&["--repl-diskless-sync-delay", "0"]);
     let replica = TestServer::start(&[&settings[..], &["--worker-threads", "2"]].concat());
-    let (mut writer, mut client) = (primary.client(), replica.client());
+    let mut writer = primary.client();
+    let mut client = replica.client();
     write(&mut writer, "small:synced:", 100, 10);
     assert!(client.run(&format!("REPLICAOF 127.0.0.1 {}", primary.port())).is_ok());
     eventually("the full sync has ended", || client.run("DBSIZE").to_string() == "(integer) 100");

@@ -31,7 +31,8 @@ fn full_cache(more: &str) -> TestServer {
 
 /// Runs `work` while a client writes as fast as it may.
 fn under_writes(server: &TestServer, work: impl FnOnce()) {
-    let (stop, mut client) = (AtomicBool::new(false), server.client());
+    let stop = AtomicBool::new(false);
+    let mut client = server.client();
     std::thread::scope(|scope| {
         let _stop = StopOnDrop(&stop);
         let rounds = (1000..).take_while(|_| !stop.load(Ordering::Relaxed));
@@ -95,7 +96,8 @@ fn abandoned_save_is_retried_without_misconf() {
 #[test]
 fn value_that_can_never_fit_evicts_nothing() {
     let server = TestServer::start(&["--maxmemory", "16mb", "--maxmemory-policy", "allkeys-lru"]);
-    let (mut client, huge) = (server.client(), "v".repeat(17 << 20));
+    let mut client = server.client();
+    let huge = "v".repeat(17 << 20);
     (0..8).for_each(|round| write(&mut client, round));
     let script = ["EVAL", "return redis.call('SET', 'k', ARGV[1])", "0", &huge];
     for request in [&["SET", "k", &huge][..], &["RPUSH", "k", "small", &huge], &script] {

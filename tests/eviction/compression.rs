@@ -45,7 +45,8 @@ fn value(template: &[u8], number: usize) -> Vec<u8> {
 }
 
 fn write(server: &TestServer, kind: u64, numbers: Range<usize>) {
-    let (mut client, template) = (server.client(), template(kind));
+    let mut client = server.client();
+    let template = template(kind);
     for first in numbers.clone().step_by(100) {
         let part = first..numbers.end.min(first + 100);
         let pairs: Vec<_> = part.map(|it| (key(it), value(&template, it))).collect();
@@ -68,7 +69,8 @@ fn fill(server: &TestServer) {
 #[track_caller]
 fn assert_holds_all(server: &TestServer) {
     eventually("it has loaded", || info_number(server, "loading") == 0);
-    let (mut client, template) = (server.client(), template(1));
+    let mut client = server.client();
+    let template = template(1);
     assert_eq!(client.run("DBSIZE").int(), KEYS as i64);
     for number in (0..KEYS).step_by(101) {
         let found = client.call(&[b"GET", &key(number)[..]]).text();

@@ -70,7 +70,8 @@ fn stalled_replica(server: &TestServer) -> TcpStream {
 #[test]
 fn log_for_a_stalled_replica_evicts_nothing() {
     let server = start(&["--repl-backlog-size", "16384", "--repl-diskless-sync-delay", "0"]);
-    let (client, keys) = (&mut server.client(), names("key:", 1000));
+    let client = &mut server.client();
+    let keys = names("key:", 1000);
     let _replica = stalled_replica(&server);
     for_keys(client, &keys, "SET", &[&[b'a'; 1000]]);
     leave_room(client, 2 * MIB);
@@ -87,7 +88,8 @@ fn stalled_snapshot_evicts_only_as_much_as_is_written() {
     let directives = ["--rdbcompression", "no", "--repl-diskless-sync-delay", "0"];
     for (size, count) in [(200_000, 300), (4000, 10_000)] {
         let server = start(&directives);
-        let (client, value) = (&mut server.client(), vec![b'v'; size]);
+        let client = &mut server.client();
+        let value = vec![b'v'; size];
         for_keys(client, &names("old:", count), "SET", &[&value]);
         leave_room(client, 2 * MIB);
         let _replica = stalled_replica(&server);
@@ -109,7 +111,8 @@ fn eviction_notices_evict_no_further_keys() {
     ];
     for setup in listeners {
         let server = start(&["--notify-keyspace-events", "KEe"]);
-        let (client, keys) = (&mut server.client(), names(&"k".repeat(2000), KEYS));
+        let client = &mut server.client();
+        let keys = names(&"k".repeat(2000), KEYS);
         for_keys(client, &keys, "SET", &[b"v"]);
         let mut listeners: Vec<Client> = (0..4).map(|_| server.client()).collect();
         for listener in &mut listeners {
@@ -130,7 +133,8 @@ fn eviction_notices_evict_no_further_keys() {
 #[test]
 fn pipeline_that_deletes_large_values_evicts_nothing() {
     let server = start(&[]);
-    let (client, value) = (&mut server.client(), vec![b'v'; 1_000_000]);
+    let client = &mut server.client();
+    let value = vec![b'v'; 1_000_000];
     for_keys(client, &names("key:", 1000), "SET", &[&[b'v'; 1000]]);
     leave_room(client, 3 * MIB);
     let writes: [(Vec<&[u8]>, usize); 2] =

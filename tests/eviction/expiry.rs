@@ -9,7 +9,8 @@ fn concurrent_sweeps_expire_every_key_once_and_reach_the_replica() {
     let primary = TestServer::start(&["--worker-threads", "4"]);
     let port = primary.port();
     let replica = TestServer::start(&["--replicaof", "127.0.0.1", &port.to_string()]);
-    let (mut client, mut on_replica) = (primary.client(), replica.client());
+    let mut client = primary.client();
+    let mut on_replica = replica.client();
     assert!(client.run("SET stays value EX 9999").is_ok());
     eventually("the replica is in sync", || {
         on_replica.run("DBSIZE").to_string() == client.run("DBSIZE").to_string()

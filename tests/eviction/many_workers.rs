@@ -16,7 +16,8 @@ fn start() -> (TestServer, Vec<Client>) {
 #[test]
 fn many_workers_leave_most_of_the_limit_to_values() {
     let (_server, mut clients) = start();
-    let (value, mut number) = (vec![b'v'; 16_384], 0_usize);
+    let value = vec![b'v'; 16_384];
+    let mut number = 0_usize;
     for turn in 0..6 * WORKERS {
         let keys: Vec<String> = (0..48).map(|index| format!("{turn}:{index}")).collect();
         let commands = keys.iter().map(|key| {

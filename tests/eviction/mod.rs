@@ -44,7 +44,9 @@ fn used(client: &mut Client) -> u64 {
 fn write(port: u16, writer: u64, bytes: u64, extra: &[&str]) -> u64 {
     let mut client = Client::connect(port);
     let values = SIZES.map(|size| "v".repeat(size));
-    let (mut number, mut written, mut refused) = (writer << 32, 0, 0);
+    let mut number = writer << 32;
+    let mut written = 0;
+    let mut refused = 0;
     while written < bytes {
         let mut pipeline = Vec::new();
         for _ in 0..PIPELINE {
@@ -66,11 +68,14 @@ fn write(port: u16, writer: u64, bytes: u64, extra: &[&str]) -> u64 {
 
 /// Runs all writers. Returns the peak used memory and the number of rejected writes.
 fn write_together(server: &TestServer, extra: &[&str]) -> (u64, u64) {
-    let (port, done, refused) = (server.port(), AtomicBool::new(false), AtomicU64::new(0));
+    let port = server.port();
+    let done = AtomicBool::new(false);
+    let refused = AtomicU64::new(0);
     let mut peak = 0;
     std::thread::scope(|scope| {
         let watcher = scope.spawn(|| {
-            let (mut client, mut peak) = (Client::connect(port), 0);
+            let mut client = Client::connect(port);
+            let mut peak = 0;
             while !done.load(Ordering::Relaxed) {
                 peak = used(&mut client).max(peak);
             }

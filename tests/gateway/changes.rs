@@ -14,7 +14,8 @@ use super::{SLOT_A, fail_over, move_slots, number, send, wait_for};
 /// repeat or reordering.
 pub fn push_until(stop: &AtomicBool, mut client: Client, name: usize, pushed: &AtomicI64) {
     while !stop.load(Ordering::Relaxed) {
-        let (from, mut lines) = (pushed.load(Ordering::Relaxed) + 1, String::new());
+        let from = pushed.load(Ordering::Relaxed) + 1;
+        let mut lines = String::new();
         for n in from..from + 20 {
             let plain = format!("RPUSH {{a}}{name} {n}\nLLEN {{a}}{name}");
             writeln!(lines, "{plain}\nMULTI\nRPUSH {{a}}-{name} {n}\nEXEC").expect("a string");
@@ -31,7 +32,8 @@ pub fn push_until(stop: &AtomicBool, mut client: Client, name: usize, pushed: &A
 /// Runs `changes` while the clients push. `changes` receives a function that waits until each
 /// client has made progress.
 fn under_writes(clients: [Client; 2], changes: impl FnOnce(&dyn Fn())) {
-    let (stop, counts) = (&AtomicBool::new(false), &[(); 2].map(|()| AtomicI64::new(0)));
+    let stop = &AtomicBool::new(false);
+    let counts = &[(); 2].map(|()| AtomicI64::new(0));
     std::thread::scope(|scope| {
         let _stop = StopOnDrop(stop);
         let spawn = |(at, client)| scope.spawn(move || push_until(stop, client, at, &counts[at]));
@@ -181,7 +183,8 @@ fn scan_finds_every_key_while_slots_move_and_gateways_alternate() {
     let keys: BTreeSet<_> = (0..300).flat_map(|n| [format!("{n}"), format!("{{a}}{n}")]).collect();
     let pairs = keys.iter().flat_map(|key| [key, "v"]);
     assert!(clients[0].call(&["MSET"].into_iter().chain(pairs).collect::<Vec<_>>()).is_ok());
-    let (mut found, mut cursor) = (BTreeSet::new(), "0".to_owned());
+    let mut found = BTreeSet::new();
+    let mut cursor = "0".to_owned();
     // Unvisited slots move to a visited node, and the slot of `a` moves twice while it is scanned.
     let mut moves = vec![(500, SLOT_A, 0, "atomic"), (400, SLOT_A, 1, "classic")];
     moves.push((150, "12000-13000", 0, "atomic"));

@@ -26,7 +26,8 @@ fn two_nodes_that_flood_each_other_make_progress() {
 #[test]
 fn client_that_never_reads_reaches_its_output_limit() {
     let nodes = gateway::primaries(&[]).nodes;
-    let (mut other, value) = (client(&nodes[1]), "v".repeat(100_000));
+    let mut other = client(&nodes[1]);
+    let value = "v".repeat(100_000);
     assert!(other.call(&["MSET", "a", &value, "b", "small", "c", &value]).is_ok());
     let limits = ["CONFIG", "SET", "client-output-buffer-limit", "normal 2mb 0 0 pubsub 2mb 0 0"];
     assert!(nodes[1].client().call(&limits).is_ok());
@@ -57,10 +58,12 @@ fn client_that_never_reads_reaches_its_output_limit() {
 #[test]
 fn only_the_gateway_applies_the_timeout() {
     let nodes = gateway::primaries(&["--gateway-timeout", "3600000"]).nodes;
-    let (mut own, mut blocked) = (nodes[2].client(), client(&nodes[0]));
+    let mut own = nodes[2].client();
+    let mut blocked = client(&nodes[0]);
     send(&mut blocked, "BRPOP a 0");
     wait_for(&nodes[2], "blocked_clients", 1);
-    let (mut idle, mut watcher) = (client(&nodes[0]), client(&nodes[1]));
+    let mut idle = client(&nodes[0]);
+    let mut watcher = client(&nodes[1]);
     idle.check("GET a => null");
     watcher.check("WATCH d => +OK");
     on_all(&nodes[..1], "CONFIG SET timeout 1");
@@ -73,7 +76,8 @@ fn only_the_gateway_applies_the_timeout() {
 #[test]
 fn gateway_needs_a_cluster_and_its_secret() {
     let directory = tempfile::tempdir().expect("a directory");
-    let (port, other) = (free_port().to_string(), free_port().to_string());
+    let port = free_port().to_string();
+    let other = free_port().to_string();
     for (is_cluster, missing) in [("no", "cluster-enabled"), ("yes", "cluster-secret")] {
         let args = [
             &support::binary(),

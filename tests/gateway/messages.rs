@@ -43,7 +43,8 @@ fn tracking_covers_all_shards_and_moved_slots() {
             reader.check(&format!(r#"=> ["invalidate", ["{key}"]]"#));
         }
     }
-    let (mut reader, mut subscriber) = (client(&cluster.nodes[1]), client(&cluster.nodes[1]));
+    let mut reader = client(&cluster.nodes[1]);
+    let mut subscriber = client(&cluster.nodes[1]);
     reader.check("HELLO 3 => proto\nCLIENT TRACKING on => +OK\nGET {a}missing => (null)");
     subscriber.check("SSUBSCRIBE a => ssubscribe");
     move_slots(SLOT_A, &cluster.nodes[0], "atomic");
@@ -54,7 +55,8 @@ fn tracking_covers_all_shards_and_moved_slots() {
 #[test]
 fn migration_raises_keyspace_events_only_on_the_nodes_own_ports() {
     let nodes = gateway::primaries(&["--notify-keyspace-events", "EAn"]).nodes;
-    let (mut writer, mut listener) = (client(&nodes[1]), client(&nodes[1]));
+    let mut writer = client(&nodes[1]);
+    let mut listener = client(&nodes[1]);
     writer.check("SET a 1 EX 3600 => +OK\nRPUSH {a}list x => 1");
     listener.check("PSUBSCRIBE __keyevent@0__:* => 1");
     for (to, protocol) in [(0, "classic"), (2, "atomic")] {

@@ -23,7 +23,8 @@ fn requests_wait_for_an_outage_only_once() {
     send(&mut first, "GET a\nINCR b");
     first.check("=> unavailable for gateway-outage-timeout\n=> 1");
     // No later request is retried, on any connection.
-    let (retries, mut other) = (number(&nodes[0], "gateway_retries"), client(&nodes[0]));
+    let retries = number(&nodes[0], "gateway_retries");
+    let mut other = client(&nodes[0]);
     assert!(retries > 0);
     for client in [&mut first, &mut other] {
         send(client, "SET a 1\nMSET a 1 b 1\nGET d\nGET b");
@@ -59,7 +60,8 @@ fn messages_scripts_and_tracking_leave_out_a_failed_first_primary() {
     set_node_timeout(500, &nodes[1..]);
     eventually("it is FAIL", || nodes[1..].iter().all(|it| field(it, "cluster_slots_fail") != "0"));
     set_node_timeout(3_600_000, &nodes[1..]);
-    let (mut subscriber, mut other) = (client(&nodes[1]), client(&nodes[2]));
+    let mut subscriber = client(&nodes[1]);
+    let mut other = client(&nodes[2]);
     subscriber.check("SUBSCRIBE news => 1\nPSUBSCRIBE __key* => 2");
     other.check("HELLO 3 => proto\nCLIENT TRACKING on => +OK\nSCRIPT LOAD return(1) => \"");
     other.check("PUBLISH news hello => 1\nSET a 1 => +OK");
@@ -73,7 +75,8 @@ fn messages_scripts_and_tracking_leave_out_a_failed_first_primary() {
 #[test]
 fn replies_behind_a_slow_shard_wait_on_their_nodes() {
     let nodes = gateway::primaries(&[]).nodes;
-    let (mut client, value) = (client(&nodes[1]), "v".repeat(200_000));
+    let mut client = client(&nodes[1]);
+    let value = "v".repeat(200_000);
     assert!(client.call(&["MSET", "a", &value, "c", &value]).is_ok());
     let output = |node: &TestServer| number(node, "client_recent_max_output_buffer");
     // The gateway's own node has `c`.
@@ -96,7 +99,8 @@ fn replies_behind_a_slow_shard_wait_on_their_nodes() {
 #[test]
 fn held_replies_of_many_clients_keep_to_the_budget_and_evict_no_key() {
     let nodes = gateway::primaries(&["--maxmemory-policy", "allkeys-lru"]).nodes;
-    let (mut other, value) = (client(&nodes[1]), "v".repeat(8000));
+    let mut other = client(&nodes[1]);
+    let value = "v".repeat(8000);
     assert!(other.call(&["MSET", "a", &value, "c", &value]).is_ok());
     // The gateway's own node has `c`.
     for (key, node) in [("c", &nodes[1]), ("a", &nodes[2])] {
@@ -174,13 +178,15 @@ fn gateway_gives_up_a_primary_that_only_it_cannot_reach() {
         assert!(clients.iter_mut().all(Client::is_closed_after_draining));
     };
     // If the bus still works, TCP notices.
-    let (clients, (from, to)) = (connect(), (machines[1].ip(), machines[0].ip()));
+    let clients = connect();
+    let (from, to) = (machines[1].ip(), machines[0].ip());
     let rule = format!("from {from} to {to} ipproto tcp dport {} blackhole", nodes[0].port());
     shell(&format!("ip rule add {rule}"));
     all_close(clients);
     shell(&format!("ip rule del {rule}"));
     // Otherwise PFAIL does, and the gateway stops being ready.
-    let (clients, http) = (connect(), enable(&nodes[1]));
+    let clients = connect();
+    let http = enable(&nodes[1]);
     machines[1].set_blocked_to(&machines[0], true);
     all_close(clients);
     let readiness = || {

@@ -21,7 +21,8 @@ impl Relay {
     /// Makes the other nodes reach the node at this index through a new relay.
     pub fn insert(nodes: &[TestServer], at: usize) -> Arc<Relay> {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-        let (port, target) = (listener.local_addr().expect("bound").port(), nodes[at].address());
+        let port = listener.local_addr().expect("bound").port();
+        let target = nodes[at].address();
         let relay = Arc::new(Relay::default());
         let shared = Arc::clone(&relay);
         std::thread::spawn(move || {
@@ -30,7 +31,8 @@ impl Relay {
                 let duplicate = |socket: &TcpStream| socket.try_clone().expect("a descriptor");
                 shared.sockets.lock().extend([&near, &far].map(duplicate));
                 for (way, ends) in [[&near, &far], [&far, &near]].into_iter().enumerate() {
-                    let (relay, [from, to]) = (Arc::clone(&shared), ends.map(duplicate));
+                    let relay = Arc::clone(&shared);
+                    let [from, to] = ends.map(duplicate);
                     std::thread::spawn(move || relay.copy(from, to, way));
                 }
             }
@@ -53,7 +55,8 @@ impl Relay {
     }
 
     fn copy(&self, mut from: TcpStream, mut to: TcpStream, way: usize) {
-        let (mut buffer, stalls) = ([0; 4096], self.stalls.load(Ordering::SeqCst));
+        let mut buffer = [0; 4096];
+        let stalls = self.stalls.load(Ordering::SeqCst);
         while let Ok(len @ 1..) = from.read(&mut buffer) {
             if self.damage[way].swap(false, Ordering::SeqCst) {
                 buffer[0] = 0xff;

@@ -31,7 +31,8 @@ struct State {
 /// `a`.
 fn states(node: &TestServer, event: Event) -> Vec<State> {
     let digest = |text| node.client().run(&format!("EVAL return(redis.sha1hex(ARGV[1])) 0 {text}"));
-    let (sha, loaded) = (digest(SCRIPT).text(), digest(LOADED).text());
+    let sha = digest(SCRIPT).text();
+    let loaded = digest(LOADED).text();
     let state = |name, build: &str, show: Option<&str>| State {
         name,
         build: build.to_owned(),

@@ -101,7 +101,8 @@ fn malformed_frame_closes_its_trunk_and_nothing_else() {
     let _plain = support::tls::disable();
     let nodes = gateway::primaries(ONE_WORKER).nodes;
     let relay = Relay::insert(&nodes, 2);
-    let (mut other_gateway, mut idle) = (client(&nodes[1]), client(&nodes[0]));
+    let mut other_gateway = client(&nodes[1]);
+    let mut idle = client(&nodes[0]);
     other_gateway.check("SSUBSCRIBE a => 1");
     for (flag, reader) in relay.damage.iter().zip([&nodes[2], &nodes[0]]) {
         let mut busy = client(&nodes[0]);

@@ -129,8 +129,10 @@ impl Rig {
 
 #[test]
 fn every_recorded_case_has_the_same_reply_and_effects_in_both_protocols() {
-    let (mut setup, mut rigs) = (Json::Null, ["2", "3"].map(Rig::new));
-    let (mut differences, mut count) = (Vec::new(), 0);
+    let mut setup = Json::Null;
+    let mut rigs = ["2", "3"].map(Rig::new);
+    let mut differences = Vec::new();
+    let mut count = 0;
     for case in lines(include_str!("recorded/cases.jsonl")) {
         if let Some(commands) = case.get("setup") {
             setup = commands.clone();

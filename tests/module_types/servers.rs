@@ -96,7 +96,8 @@ fn replica_gets_the_values_and_their_edits_in_one_full_sync() {
 #[test]
 fn values_move_by_both_migrations_and_by_a_backup_and_an_import() {
     let cluster = TestCluster::start(2);
-    let (nodes, entry) = (&cluster.nodes, &cluster.addresses()[0]);
+    let nodes = &cluster.nodes;
+    let entry = &cluster.addresses()[0];
     fill(&mut nodes[0].client());
     let expected = contents(&nodes[0]);
     let id = nodes[1].client().run("CLUSTER MYID").text();
@@ -119,7 +120,8 @@ fn values_move_by_both_migrations_and_by_a_backup_and_an_import() {
     assert_eq!(contents(&imported.nodes[0]), expected);
 
     let alone = TestServer::start(&[]);
-    let (mut client, port) = (nodes[1].client(), alone.port());
+    let mut client = nodes[1].client();
+    let port = alone.port();
     for key in ["{b}large", "{b}small", "{b}filter", "{b}grown"] {
         client.check(&format!("MIGRATE 127.0.0.1 {port} {key} 0 9000 => +OK"));
     }

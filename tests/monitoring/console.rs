@@ -174,7 +174,8 @@ fn password_is_not_sent_to_an_address_that_a_replica_announces() {
     let (server, port) = http::start(&["--repl-diskless-sync-delay", "0"]);
     run(&server, "ACL SETUSER admin on >sesame +@all");
     let announced = free_port();
-    let (trap, mut replica) = (trap(announced), server.client());
+    let trap = trap(announced);
+    let mut replica = server.client();
     assert!(replica.run(&format!("REPLCONF listening-port {announced}")).is_ok());
     replica.send(&encode(&["PSYNC", "?", "-1"])).expect("sent");
     let viewer = Viewer::log_in(port, "admin", "sesame");
@@ -222,7 +223,8 @@ fn password_is_sent_only_to_nodes_with_a_bus_link() {
 fn password_is_not_sent_in_plain_text_if_links_use_tls() {
     let _plain = tls::disable();
     let cluster = TestCluster::start(2);
-    let (own, peer) = (&cluster.nodes[0], &cluster.nodes[1]);
+    let own = &cluster.nodes[0];
+    let peer = &cluster.nodes[1];
     run(own, "ACL SETUSER admin on >sesame +@all");
     let port = http::enable(own);
     let certificates = tls::certificate_directives().join(" ").replace("--tls", "tls");
@@ -272,7 +274,8 @@ fn console_works_on_a_node_that_trusts_no_certificate() {
 #[test]
 fn sentinel_shows_the_primaries_that_it_monitors() {
     let _plain = tls::disable();
-    let (primary, port) = (TestServer::start(&[]), free_port());
+    let primary = TestServer::start(&[]);
+    let port = free_port();
     let lines =
         format!("http-port {port}\nsentinel monitor cache 127.0.0.1 {} 1\n", primary.port());
     let _sentinel = TestSentinel::start(Kind::Redpoll, &lines);
@@ -288,7 +291,8 @@ fn sentinel_shows_the_primaries_that_it_monitors() {
 #[test]
 fn sentinel_shows_a_missing_quorum_and_the_refusals_of_a_primary() {
     let _plain = tls::disable();
-    let (alone, full) = (TestServer::start(&[]), TestServer::start(&["--maxmemory", "1"]));
+    let alone = TestServer::start(&[]);
+    let full = TestServer::start(&["--maxmemory", "1"]);
     let port = free_port();
     let lines = format!(
         "http-port {port}\nsentinel monitor alone 127.0.0.1 {} 2\n\
@@ -319,7 +323,8 @@ fn finds(overview: &Overview, server: &TestServer, text: &str) -> bool {
 fn nodes_at_maxclients_are_limited_and_not_down() {
     let _plain = tls::disable();
     let cluster = TestCluster::start(2);
-    let (own, peer) = (&cluster.nodes[0], &cluster.nodes[1]);
+    let own = &cluster.nodes[0];
+    let peer = &cluster.nodes[1];
     let viewer = Viewer::anonymous(http::enable(own));
     let mut clients = [own.client(), peer.client()];
     for client in &mut clients {
@@ -339,7 +344,8 @@ fn nodes_at_maxclients_are_limited_and_not_down() {
 fn node_with_a_bus_link_is_not_down_when_a_new_handshake_fails() {
     let _tls = tls::enable();
     let cluster = TestCluster::start(2);
-    let (own, peer) = (&cluster.nodes[0], &cluster.nodes[1]);
+    let own = &cluster.nodes[0];
+    let peer = &cluster.nodes[1];
     let mut admin = peer.client();
     eventually("both links are open", || admin.run("CLUSTER LINKS").items().len() == 2);
     run(own, "CONFIG SET tls-http no tls-protocols TLSv1.3");
@@ -374,7 +380,8 @@ fn page_shows_logins_migrations_failovers_and_hostile_keys_in_chromium() {
 fn compressed_bytes_reach_the_metrics_and_the_console() {
     let _plain = tls::disable();
     let (server, port) = http::start(&["--value-compression", "yes"]);
-    let (mut client, value) = (server.client(), "a compressible value ".repeat(500));
+    let mut client = server.client();
+    let value = "a compressible value ".repeat(500);
     eventually("it compresses", || {
         assert!(client.call(&["SET", "key", &value]).is_ok());
         info(&server).contains("compressed_values:1")

@@ -61,7 +61,8 @@ pub fn connect(port: u16) -> io::Result<TcpStream> {
 /// Sends raw bytes on a new connection, and reads until the server closes it.
 #[must_use]
 pub fn try_exchange(port: u16, request: &[u8]) -> Option<Reply> {
-    let (mut socket, mut received) = (connect(port).ok()?, Vec::new());
+    let mut socket = connect(port).ok()?;
+    let mut received = Vec::new();
     // A server that refuses a request may reset the connection after its response.
     drop(socket.write_all(request));
     drop(socket.read_to_end(&mut received));

@@ -66,7 +66,8 @@ fn info_fields_become_metrics_in_base_units() {
 #[test]
 fn request_duration_includes_the_wait_for_a_busy_worker() {
     let (server, port) = start(&["--worker-threads", "1", "--enable-debug-command", "yes"]);
-    let (mut sleeper, mut client) = (server.client(), server.client());
+    let mut sleeper = server.client();
+    let mut client = server.client();
     eventually("both requests count as slow", || {
         reset(&mut client);
         sleeper.send(&encode(&["DEBUG", "SLEEP", "1"])).expect("it is open");
@@ -111,7 +112,8 @@ fn sampled_requests_stand_for_the_others() {
 fn migrations_show_on_both_nodes() {
     let cluster = TestCluster::start(2);
     let [source, target] = [0, 1].map(|index| enable(&cluster.nodes[index]));
-    let (mut client, value) = (cluster.nodes[0].client(), "x".repeat(10_000));
+    let mut client = cluster.nodes[0].client();
+    let value = "x".repeat(10_000);
     let id = cluster.nodes[1].id();
     (0..100).for_each(|key| assert!(client.run(&format!("SET {{b}}{key} {value}")).is_ok()));
     assert!(client.run("CONFIG SET cluster-migration-max-rate 1000").is_ok());
@@ -133,7 +135,8 @@ fn migrations_show_on_both_nodes() {
 fn shard_state_shows_the_guarantee() {
     let cluster = ["--cluster-enabled", "yes", "--repl-diskless-sync-delay", "0"];
     let directives = [&cluster[..], &["--min-replicas-to-ack", "1"]].concat();
-    let ((primary, port), replica) = (start(&directives), TestServer::start(&directives));
+    let (primary, port) = start(&directives);
+    let replica = TestServer::start(&directives);
     expect_ok(&primary, "CLUSTER ADDSLOTSRANGE 0 16383");
     let kept = || Metrics::scrape(port).get("shard_guarantee{state=\"kept\"}");
     eventually("the guarantee is configured", || kept() == Some(0.0));

@@ -17,7 +17,8 @@ fn status_for_host(port: u16, host: &str) -> u16 {
 /// Sends a probe on a connection that stays open.
 fn probe(socket: &mut TcpStream) {
     socket.write_all(b"GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n").expect("it is open");
-    let (mut received, mut byte) = (Vec::new(), [0]);
+    let mut received = Vec::new();
+    let mut byte = [0];
     while !received.ends_with(b"\r\n\r\nok\n") {
         socket.read_exact(&mut byte).expect("it is open");
         received.extend(byte);
@@ -147,7 +148,8 @@ fn protected_mode_leaves_other_machines_only_the_probes() {
     }
     let (server, port) = start(&["--bind", "127.0.0.1", HUB, "--http-metrics-auth", "no"]);
     let from_outside = |path: &str| {
-        let (mut socket, mut bytes) = (TcpStream::connect((HUB, port)).expect("open"), Vec::new());
+        let mut socket = TcpStream::connect((HUB, port)).expect("open");
+        let mut bytes = Vec::new();
         socket.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes()).expect("open");
         socket.read_to_end(&mut bytes).expect("a response");
         Reply::parse(&bytes).expect("a response").status

@@ -34,7 +34,8 @@ fn probes_and_metrics_answer_during_an_endless_script() {
     let script = ["EVAL", "redis.call('keys', '*') while true do end", "1", "k"];
     for request in [&script[..], &["FCALL", "f", "1", "k"]] {
         let (mut server, port) = start(&["--worker-threads", "1", "--busy-reply-threshold", "1"]);
-        let (mut client, mut other) = (server.client(), server.client());
+        let mut client = server.client();
+        let mut other = server.client();
         assert_eq!(client.call(&["FUNCTION", "LOAD", library]).text(), "l");
         client.send(&encode(request)).expect("it is open");
         eventually("the script runs", || other.run("GET k").is_error_of("BUSY"));
@@ -46,10 +47,12 @@ fn probes_and_metrics_answer_during_an_endless_script() {
 
 #[test]
 fn loading_node_is_healthy_but_not_ready() {
-    let (directory, http) = (tempfile::tempdir().expect("a directory"), free_port());
+    let directory = tempfile::tempdir().expect("a directory");
+    let http = free_port();
     let aof = [encode(&["SET", "k", "v"]), encode(&["DEBUG", "SLEEP", "3600"])].concat();
     fs::write(directory.path().join("appendonly.aof"), aof).expect("a file");
-    let (binary, port) = (binary(), free_port());
+    let binary = binary();
+    let port = free_port();
     let options = format!(
         "server --bind 127.0.0.1 --port {port} --http-port {http} --appendonly yes \
          --enable-debug-command yes"

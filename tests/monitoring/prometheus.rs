@@ -107,7 +107,8 @@ fn differences(before: &Metrics, ours: &Metrics, after: &Metrics) -> Vec<String>
 
 #[test]
 fn names_types_and_values_are_those_of_redis_exporter() {
-    let (deployment, port) = (Deployment::start(), free_port());
+    let deployment = Deployment::start();
+    let port = free_port();
     let directory = tempfile::tempdir().expect("a directory");
     let listen = format!("-web.listen-address=127.0.0.1:{port}");
     let options = ["-redis.addr=", "-redis-only-metrics", "-include-system-metrics", &listen];
@@ -116,9 +117,11 @@ fn names_types_and_values_are_those_of_redis_exporter() {
     eventually("the exporter listens", || fetch(port, "/health").is_some());
     for &(resp, http) in &deployment.ports {
         let export = || fetch(port, &format!("/scrape?target=127.0.0.1:{resp}")).expect("metrics");
-        let (mut found, mut attempts) = (Vec::new(), 0..20);
+        let mut found = Vec::new();
+        let mut attempts = 0..20;
         while attempts.next().is_some() {
-            let (before, ours) = (Metrics::parse(&export()), Metrics::scrape(http));
+            let before = Metrics::parse(&export());
+            let ours = Metrics::scrape(http);
             assert!(before.samples.len() > 80 && before.value("up") == 1.0, "{before:?}");
             found = differences(&before, &ours, &Metrics::parse(&export()));
             if found.is_empty() {
@@ -177,7 +180,8 @@ fn configuration(deployment: &Deployment, secure_port: u16) -> String {
         let targets: Vec<String> = ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
         serde_json::json!({"job_name": name, "static_configs": [{"targets": targets}]})
     };
-    let (mut secure, files) = (job("redpoll-secure", &[secure_port]), tls::directory());
+    let mut secure = job("redpoll-secure", &[secure_port]);
+    let files = tls::directory();
     secure["scheme"] = "https".into();
     secure["basic_auth"] = serde_json::json!({"username": "default", "password": "secret"});
     secure["tls_config"] = serde_json::json!({
@@ -195,7 +199,9 @@ fn configuration(deployment: &Deployment, secure_port: u16) -> String {
 
 #[test]
 fn prometheus_scrapes_every_metric_of_the_rules_and_the_dashboard() {
-    let (deployment, port, _tls) = (Deployment::start(), free_port(), tls::enable());
+    let deployment = Deployment::start();
+    let port = free_port();
+    let _tls = tls::enable();
     // This node also has the metrics of the guarantee and of the autopilot.
     let directives = format!(
         "--requirepass secret --min-replicas-to-ack 1 --cluster-enabled yes \
@@ -215,7 +221,8 @@ fn prometheus_scrapes_every_metric_of_the_rules_and_the_dashboard() {
         is("count by (shard_id) (redis_cluster_node_info{job=\"redpoll\"})", "2")
     });
 
-    let (known, dashboard) = (api(port, "label/__name__/values"), read(DASHBOARD));
+    let known = api(port, "label/__name__/values");
+    let dashboard = read(DASHBOARD);
     let texts =
         read("configs/prometheus-alerts.yml") + &dashboard + &read("docs/operating/monitoring.md");
     let words = texts.split(|it: char| !it.is_ascii_alphanumeric() && it != '_');

@@ -217,7 +217,8 @@ fn top_refuses_a_wrong_login_and_a_pipe_without_json() {
 #[test]
 fn thirty_nodes_scroll_under_a_fixed_header() {
     let shard = |number: u16| {
-        let (address, role) = (format!("10.0.0.{number}:6379"), "primary".to_owned());
+        let address = format!("10.0.0.{number}:6379");
+        let role = "primary".to_owned();
         Shard { nodes: vec![Node { address, role, ..Node::default() }], ..Shard::default() }
     };
     let overview = Overview { shards: (1..=30).map(shard).collect(), ..Overview::default() };

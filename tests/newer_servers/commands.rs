@@ -78,7 +78,8 @@ fn increx_has_the_replies_events_and_propagation_of_redis() {
     for (_, subscriber) in &mut clients {
         subscriber.run("PSUBSCRIBE *");
     }
-    let (mut rng, mut accepted) = (Rng::with_seed(1), 0);
+    let mut rng = Rng::with_seed(1);
+    let mut accepted = 0;
     for step in 0..1500 {
         let line = match rng.u32(..16) {
             _ if step == 750 => "HELLO 3".to_owned(),

@@ -17,7 +17,8 @@ fn recorded(name: &str) -> String {
 /// Starts redpoll with a configuration file of this text, in `directory`.
 fn start_with(directory: &Path, text: &str) -> (Program, Client) {
     fs::write(directory.join("server.conf"), text).expect("a writable directory");
-    let (program, port) = (binary(), free_port());
+    let program = binary();
+    let port = free_port();
     let own = format!("server server.conf --bind 127.0.0.1 --dir . --pidfile pid --port {port}");
     let args: Vec<&str> = [program.as_str()].into_iter().chain(own.split(' ')).collect();
     let mut program = Program::start(directory, &args);

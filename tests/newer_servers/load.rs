@@ -41,7 +41,9 @@ fn the_command_log_records_sizes_from_its_thresholds_on() {
 #[test]
 fn large_values_are_logged_in_transactions_and_after_blocking() {
     let server = TestServer::start(&[]);
-    let (mut client, mut blocked, value) = (server.client(), server.client(), "v".repeat(3 << 20));
+    let mut client = server.client();
+    let mut blocked = server.client();
+    let value = "v".repeat(3 << 20);
     blocked.send(b"BLPOP queue 0\r\n").expect("the server reads");
     eventually("the client is blocked", || info(&mut client, "total_blocking_keys") == "1");
     client.run("MULTI");
@@ -60,7 +62,8 @@ fn large_values_are_logged_in_transactions_and_after_blocking() {
 }
 
 fn info(client: &mut Client, name: &str) -> String {
-    let (text, prefix) = (client.run("INFO everything").text(), format!("{name}:"));
+    let text = client.run("INFO everything").text();
+    let prefix = format!("{name}:");
     text.lines().find_map(|line| line.strip_prefix(&prefix)).unwrap_or("absent").to_owned()
 }
 
@@ -212,7 +215,8 @@ fn clients_are_filtered_as_in_valkey() {
 #[test]
 fn a_client_has_totals_of_its_commands_and_bytes() {
     for server in servers(&[Kind::Redis88, Kind::Valkey91], &[]) {
-        let (mut client, mut observer) = (server.client(), server.client());
+        let mut client = server.client();
+        let mut observer = server.client();
         let id = client.run("CLIENT ID").int();
         let mut totals = || {
             let line = observer.run(&format!("CLIENT LIST ID {id}")).text();

@@ -33,7 +33,8 @@ fn every_setting_of_the_peers_is_read_with_each_legal_keyword() {
         let mut client = peer.client();
         let mut lines = Vec::new();
         for pair in client.run("CONFIG GET *").items().chunks(2) {
-            let (name, default) = (pair[0].text(), pair[1].text());
+            let name = pair[0].text();
+            let default = pair[1].text();
             let values = legal_values(&mut client, &name, &default);
             // An empty `replicaof` is how CONFIG GET shows a primary; no file has that line.
             let default = Some(default).filter(|_| name != "replicaof" && name != "slaveof");
@@ -105,7 +106,8 @@ fn a_safe_node_ignores_sigterm_while_it_serves_slots() {
 /// The output of a server that refuses to start.
 fn refusal(directives: &str) -> String {
     let directory = tempfile::tempdir().expect("a directory");
-    let (program, port) = (binary(), free_port());
+    let program = binary();
+    let port = free_port();
     let own = format!("server --bind 127.0.0.1 --port {port} {directives}");
     let words: Vec<&str> = [program.as_str()].into_iter().chain(own.split(' ')).collect();
     let mut program = Program::start(directory.path(), &words);

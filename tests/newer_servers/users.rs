@@ -69,7 +69,8 @@ fn a_transaction_needs_the_database_that_it_selects() {
 #[test]
 fn no_command_reaches_a_forbidden_selected_database() {
     let server = TestServer::start(&[]);
-    let (mut admin, mut client) = (server.client(), server.client());
+    let mut admin = server.client();
+    let mut client = server.client();
     check(&mut admin, "SET k secret => +OK\nACL SETUSER u on nopass ~* +@all db=1 => +OK");
     check(&mut client, "AUTH u x => +OK");
     check(&mut client, &format!("MOVE k 1 => {DENIED}\nCOPY k k DB 1 => {DENIED}"));

@@ -18,7 +18,8 @@ struct Node {
 
 impl Node {
     fn start(directives: &[&str]) -> Node {
-        let (directory, port) = (tempfile::tempdir().expect("a directory"), free_port());
+        let directory = tempfile::tempdir().expect("a directory");
+        let port = free_port();
         let script = format!(
             "ulimit -c 0; exec \"$0\" server --port {port} --bind 127.0.0.1 \
              --enable-debug-command yes \"$@\""

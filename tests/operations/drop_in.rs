@@ -111,7 +111,8 @@ impl Drop for Daemon {
 #[test]
 fn daemonize_applies_only_under_a_name_of_redis() {
     for (name, detaches) in [("redis-server", true), ("redpoll-server", false)] {
-        let (directory, port) = (tempfile::tempdir().expect("a directory"), free_port());
+        let directory = tempfile::tempdir().expect("a directory");
+        let port = free_port();
         let text = format!("port {port}\nbind 127.0.0.1\ndaemonize yes\npidfile pid\n");
         fs::write(directory.path().join("conf"), text).expect("a file");
         let mut program =
@@ -133,7 +134,8 @@ fn daemonize_applies_only_under_a_name_of_redis() {
 
 #[test]
 fn a_pipe_serves_as_configuration_file_and_is_not_replaced() {
-    let (directory, port) = (tempfile::tempdir().expect("a directory"), free_port());
+    let directory = tempfile::tempdir().expect("a directory");
+    let port = free_port();
     let script = format!("exec \"$0\" server <(echo port {port}) --bind 127.0.0.1");
     let mut program = Program::start(directory.path(), &["bash", "-c", &script, &binary()]);
     let refusal = program.connect(port).run("CONFIG REWRITE");
@@ -145,7 +147,8 @@ fn files_that_are_mounted_singly_are_rewritten() {
     if !may_unshare("-rm") {
         return;
     }
-    let (directory, port) = (tempfile::tempdir().expect("a directory"), free_port());
+    let directory = tempfile::tempdir().expect("a directory");
+    let port = free_port();
     let settings = format!(
         "port {port}\nbind 127.0.0.1\ncluster-enabled yes\ncluster-port {}\naclfile users\n",
         free_port()

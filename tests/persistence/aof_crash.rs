@@ -178,7 +178,9 @@ fn run(
     seed: u64,
 ) -> Queue {
     let mut rng = fastrand::Rng::with_seed(seed);
-    let (port, ended, answers) = (server.port(), AtomicBool::new(false), AtomicU64::new(0));
+    let port = server.port();
+    let ended = AtomicBool::new(false);
+    let answers = AtomicU64::new(0);
     let jobs = format!("jobs:{seed}");
     std::thread::scope(|scope| {
         let writers: Vec<_> = known
@@ -190,9 +192,10 @@ fn run(
                 scope.spawn(move || write(port, id as u64, &mut rng, from, answers))
             })
             .collect();
-        let (producer, consumer) =
-            (scope.spawn(|| produce(port, &jobs)), scope.spawn(|| pop(port, &jobs)));
-        let (pause, ended) = (rng.u64(1..60), &ended);
+        let producer = scope.spawn(|| produce(port, &jobs));
+        let consumer = scope.spawn(|| pop(port, &jobs));
+        let pause = rng.u64(1..60);
+        let ended = &ended;
         scope.spawn(move || {
             let Ok(mut client) = Client::try_connect(port) else { return };
             while !ended.load(Ordering::Relaxed) {

@@ -71,7 +71,8 @@ fn every_kind_of_acknowledged_write_survives_a_crash() {
     let more = ["--enable-debug-command", "yes", "--auto-aof-rewrite-min-size", "50kb"];
     let mut server = TestServer::start(&[&always[..], &more].concat());
     let first = variable("REDPOLL_CRASH_SEED", 1);
-    let (mut answered, rounds) = (0, variable("REDPOLL_CRASH_ROUNDS", ROUNDS));
+    let mut answered = 0;
+    let rounds = variable("REDPOLL_CRASH_ROUNDS", ROUNDS);
     for seed in first..first + rounds {
         println!("seed {seed}");
         let sent = crash(&mut server, &verifier, &mut Rng::with_seed(seed));

@@ -83,8 +83,8 @@ fn aof_files_without_a_manifest_are_not_overwritten() {
     let before = digest(&mut server.client());
     server.kill();
     let directory = server.directory().join("appendonlydir");
-    let (manifest, temporary) =
-        (directory.join("appendonly.aof.manifest"), directory.join("temp-appendonly.aof.manifest"));
+    let manifest = directory.join("appendonly.aof.manifest");
+    let temporary = directory.join("temp-appendonly.aof.manifest");
     let whole = fs::read(&manifest).expect("the manifest");
     fs::remove_file(&manifest).expect("our own file");
     let output = refusal(&server, &[]);

@@ -36,7 +36,8 @@ struct Writer {
 
 impl Writer {
     fn connect(server: &TestServer) -> Writer {
-        let (mut client, other) = (server.client(), server.client());
+        let mut client = server.client();
+        let other = server.client();
         client.set_read_limit(Duration::from_millis(200));
         Writer { client, other }
     }
@@ -235,7 +236,8 @@ fn survives_a_full_file_system(fsync: &str) {
         disk.fill();
         // A write that is not in the AOF yet is either unacknowledged or still in the replication
         // log.
-        let (mut writer, mut taken) = (Writer::connect(&server), 0);
+        let mut writer = Writer::connect(&server);
+        let mut taken = 0;
         while writer.call(&["INCR", &format!("{round}:count")]).is_some_and(|r| !r.is_error()) {
             taken += 1;
         }

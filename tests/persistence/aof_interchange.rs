@@ -158,7 +158,8 @@ fn round_trip(from: Kind, to: Kind, more: &[&str], past: Scenario) {
 }
 
 fn round_trip_all(from: Kind, to: Kind) {
-    let (stamped, plain) = (["--aof-timestamp-enabled", "yes"], ["--aof-use-rdb-preamble", "no"]);
+    let stamped = ["--aof-timestamp-enabled", "yes"];
+    let plain = ["--aof-use-rdb-preamble", "no"];
     let both = [stamped, plain].concat();
     round_trip(from, to, &[], Scenario::Plain);
     round_trip(from, to, &stamped, Scenario::Rewritten);

@@ -99,7 +99,8 @@ fn old_sentinel_conf_keeps_every_line() {
     let ports: BTreeMap<_, _> =
         (21311..=21313).chain(21321..=21323).map(|port| (port, free_port())).collect();
     let directory = tempfile::tempdir().expect("a directory");
-    let (path, text) = (directory.path().join("conf"), OLD.with_own_ports("sentinel.conf", &ports));
+    let path = directory.path().join("conf");
+    let text = OLD.with_own_ports("sentinel.conf", &ports);
     fs::write(&path, &text).expect("a copy");
     // The servers are gone, and this sentinel must not start a failover meanwhile.
     let patient = ["--sentinel", "down-after-milliseconds", "shop", "3600000"];

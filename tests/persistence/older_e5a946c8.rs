@@ -80,7 +80,8 @@ fn old_sentinel_conf_keeps_every_line() {
     let ports: BTreeMap<_, _> =
         (21411..=21413).chain(21421..=21423).map(|port| (port, free_port())).collect();
     let directory = tempfile::tempdir().expect("a directory");
-    let (path, text) = (directory.path().join("conf"), OLD.with_own_ports("sentinel.conf", &ports));
+    let path = directory.path().join("conf");
+    let text = OLD.with_own_ports("sentinel.conf", &ports);
     fs::write(&path, &text).expect("a copy");
     let mut program = Program::start(directory.path(), &[&binary(), "sentinel", "conf"]);
     let status = format!("address=127.0.0.1:{},slaves=2,sentinels=3", ports[&21411]);

@@ -31,7 +31,8 @@ fn write(port: u16, writer: u64, done: &AtomicBool) {
 fn snapshots_never_contain_part_of_a_transaction() {
     let server = TestServer::start(&["--worker-threads", "2"]);
     let mut copy = TestServer::start(&[]);
-    let (port, done) = (server.port(), AtomicBool::new(false));
+    let port = server.port();
+    let done = AtomicBool::new(false);
     std::thread::scope(|scope| {
         for writer in 0..WRITERS {
             let done = &done;

@@ -173,7 +173,8 @@ fn files_are_written_where_dir_says() {
         let here = server.directory().canonicalize().expect("its directory");
         let there = here.join("there");
         fs::create_dir(&there).expect("a directory of ours");
-        let (here, there) = (here.to_str().expect("a path"), there.to_str().expect("a path"));
+        let here = here.to_str().expect("a path");
+        let there = there.to_str().expect("a path");
         let mut set = |dir: &str| client.call(&["CONFIG", "SET", "dir", dir]).text();
         let asked = || server.client().run("CONFIG GET dir").items()[1].text();
         assert_eq!(asked(), here, "{kind:?}");

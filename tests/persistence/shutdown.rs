@@ -182,7 +182,8 @@ fn an_endless_script_before_the_first_base_is_killed_or_fails_the_shutdown() {
     for_each(&[false, true], |writes| {
         let mut server =
             TestServer::start(&[&DIRECTIVES[..], &["--busy-reply-threshold", "50"]].concat());
-        let (mut client, mut scripted) = (populate(&server, 0), server.client());
+        let mut client = populate(&server, 0);
+        let mut scripted = server.client();
         let call = if *writes { "'SET', 'half', 1" } else { "'GET', 'half'" };
         let script = format!("redis.call({call}) while true do end");
         // The slow BGSAVE delays the first AOF base until the script has started.
@@ -208,7 +209,8 @@ fn sigterm_during_an_endless_script_saves_or_leaves_the_server_responsive() {
         let mut server = TestServer::start(
             &[&DIRECTIVES[..], &["--busy-reply-threshold", "50", "--save", "3600 1"]].concat(),
         );
-        let (mut client, mut scripted) = (populate(&server, 0), server.client());
+        let mut client = populate(&server, 0);
+        let mut scripted = server.client();
         let call = if *writes { "'SET', 'half', 1" } else { "'GET', 'half'" };
         let script = format!("redis.call({call}) while true do end");
         scripted.send(&encode(&["EVAL", &script, "0"])).expect("sent");

@@ -19,7 +19,8 @@ fn answers(kind: Kind) -> Vec<String> {
     primary.client().run("SET k v");
     replicate_from(&replica, proxy.port);
     wait_until_linked(&replica);
-    let (mut client, mut output_text) = (replica.client(), Vec::new());
+    let mut client = replica.client();
+    let mut output_text = Vec::new();
     let mut ask = |client: &mut Client, lines: &[&str]| {
         for line in lines {
             output_text.push(format!("{line} => {}", client.run(line)));

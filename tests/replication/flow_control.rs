@@ -26,7 +26,8 @@ fn pair(kind: Kind, directives: &[&str]) -> (TestServer, TestServer) {
 
 /// Runs `test` while four connections write values of `size` bytes as fast as they can.
 fn with_writers(primary: &TestServer, size: usize, test: impl FnOnce()) {
-    let (value, count) = ("x".repeat(size), (100_000 / size).max(1));
+    let value = "x".repeat(size);
+    let count = (100_000 / size).max(1);
     let sets: Vec<u8> = (0..count).flat_map(|n| encode(&["SET", &n.to_string(), &value])).collect();
     with_requests(primary, &sets, count, test);
 }

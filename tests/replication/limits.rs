@@ -187,7 +187,8 @@ fn unused_backlog_is_freed_and_the_replid_changes() {
     for kind in [Redis, Redpoll] {
         let (primary, mut replica) = pair((kind, Redpoll), &["--repl-backlog-ttl", "1"], &[]);
         assert_eq!(info(&primary, "repl_backlog_active"), "1");
-        let (name, end) = (info(&primary, "master_replid"), number(&primary, "master_repl_offset"));
+        let name = info(&primary, "master_replid");
+        let end = number(&primary, "master_repl_offset");
         replica.stop();
         eventually("the backlog is gone", || info(&primary, "repl_backlog_active") == "0");
         assert_ne!(info(&primary, "master_replid"), name, "{kind:?}");

@@ -59,7 +59,8 @@ fn replica_local_writes_survive_a_crash() {
         replicate_from(&replica, primary.port());
         wait_until_in_sync(&primary, &[&replica]);
         wait_for_aof_base(&replica);
-        let (mut stream, mut own) = (primary.client(), replica.client());
+        let mut stream = primary.client();
+        let mut own = replica.client();
         stream.run("DEBUG SET-ACTIVE-EXPIRE 0");
         for line in ["SET shared 5", "SET theirs 7 PX 1", "SADD lapsed a b", "SADD lasting c"] {
             stream.run(line);
@@ -129,7 +130,8 @@ fn element_popped_by_a_blocked_client_stays_gone_after_a_crash() {
 /// order.
 fn commands(id: u64, number: u32, rng: &mut fastrand::Rng) -> Vec<Vec<String>> {
     let args = |line: String| line.split(' ').map(str::to_owned).collect::<Vec<String>>();
-    let (key, tag) = (rng.u32(0..2), format!("{id}:{number}"));
+    let key = rng.u32(0..2);
+    let tag = format!("{id}:{number}");
     // Nothing is deleted, because that would hide the order.
     let single = |rng: &mut fastrand::Rng| match rng.u32(0..4) {
         0 | 1 => format!("RPUSH list:{key} {tag}"),
@@ -150,7 +152,8 @@ fn commands(id: u64, number: u32, rng: &mut fastrand::Rng) -> Vec<Vec<String>> {
 
 /// Sends short pipelines until `stop` is set.
 fn write(port: u16, id: u64, stop: &AtomicBool) {
-    let (mut client, mut rng) = (Client::connect(port), fastrand::Rng::with_seed(id));
+    let mut client = Client::connect(port);
+    let mut rng = fastrand::Rng::with_seed(id);
     for turn in 0.. {
         if stop.load(Ordering::Relaxed) {
             return;
@@ -180,7 +183,8 @@ fn aof_has_local_and_replicated_writes_in_execution_order() {
         eventually("a rewrite", || number(&replica, "aof_rewrites") > before);
     };
     std::thread::scope(|scope| {
-        let (ports, stop) = ([primary.port(), replica.port()], &stop);
+        let ports = [primary.port(), replica.port()];
+        let stop = &stop;
         for id in 0..5 {
             scope.spawn(move || write(ports[usize::from(id > 1)], id, stop));
         }
@@ -217,7 +221,8 @@ fn acknowledged_local_writes_survive_a_crash() {
     let primary = start(Redpoll, &[]);
     let mut replica = replica_of(&primary, &["--worker-threads", "3"]);
     for round in 0..ROUNDS {
-        let (port, from) = (replica.port(), primary.port());
+        let port = replica.port();
+        let from = primary.port();
         let stop = AtomicBool::new(false);
         let counted = std::thread::scope(|scope| {
             let stop = &stop;

@@ -144,7 +144,8 @@ fn chained_replicas_receive_the_same_stream() {
         let nodes = kinds.map(|kind| start(kind, &[]));
         let [top, first, second, third] = &nodes;
         fill(top, "a:");
-        let (near, far) = (Proxy::to(top.port()), Proxy::to(first.port()));
+        let near = Proxy::to(top.port());
+        let far = Proxy::to(first.port());
         replicate_from(first, near.port);
         wait_until_linked(first);
         replicate_from(second, far.port);
@@ -212,7 +213,8 @@ fn replica_reloads_its_dataset_while_replicating() {
     let (primary, replica) = (start(Redpoll, &[]), start(Redpoll, &aof));
     replicate_from(&replica, primary.port());
     wait_until_in_sync(&primary, &[&replica]);
-    let (port, stop) = (primary.port(), AtomicBool::new(false));
+    let port = primary.port();
+    let stop = AtomicBool::new(false);
     std::thread::scope(|scope| {
         scope.spawn(|| {
             let mut client = Client::connect(port);

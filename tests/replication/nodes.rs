@@ -65,7 +65,8 @@ pub fn wait_until_online(primary: &TestServer, count: usize) {
 #[track_caller]
 pub fn wait_until_in_sync(primary: &TestServer, replicas: &[&TestServer]) {
     eventually("every replica has everything", || {
-        let (offset, id) = (info(primary, "master_repl_offset"), info(primary, "master_replid"));
+        let offset = info(primary, "master_repl_offset");
+        let id = info(primary, "master_replid");
         replicas.iter().all(|replica| {
             is_linked(replica)
                 && info(replica, "master_repl_offset") == offset
@@ -153,7 +154,8 @@ pub fn fill(node: &TestServer, prefix: &str) {
         let large = "x".repeat(200_000);
         client.call(&["SET", &format!("{prefix}large"), &large]);
         for index in 0..500 {
-            let (key, field) = (format!("{prefix}H"), index.to_string());
+            let key = format!("{prefix}H");
+            let field = index.to_string();
             client.call(&["HSET", &key, &field, &field.repeat(5)]);
         }
     }

@@ -19,7 +19,8 @@ fn pair(kind: Kind, directives: &[&str]) -> (TestServer, TestServer) {
 
 /// Writes about 130 kB of commands whose results depend on their order, `count` times.
 fn write(primary: &TestServer, count: usize) {
-    let (mut client, padding) = (primary.client(), "x".repeat(400));
+    let mut client = primary.client();
+    let padding = "x".repeat(400);
     for round in 0..count {
         let mut lines = vec![format!("SELECT {}", round % 2)];
         for n in 0..250 {
@@ -153,7 +154,8 @@ fn pfcount_copy_and_sort_are_applied_in_parallel() {
 
 #[test]
 fn cluster_replica_applies_in_parallel_and_takes_over() {
-    let (cluster, spare) = (TestCluster::start(1), TestCluster::unjoined(&[Redpoll]));
+    let cluster = TestCluster::start(1);
+    let spare = TestCluster::unjoined(&[Redpoll]);
     let (primary, replica) = (&cluster.nodes[0], &spare.nodes[0]);
     expect_ok(replica, "CONFIG SET replica-apply-threads 2 replica-parallel-apply-lag 0");
     add_replica(replica, primary);

@@ -31,7 +31,8 @@ fn copy(source: &mut Client, target: &mut Client, command: &str, key: &str) {
 #[test]
 fn older_replicas_get_restored_keys_and_functions() {
     for kind in [Redis88, Valkey91].into_iter().filter(|kind| kind.is_installed()) {
-        let (source, (primary, replicas)) = (start(kind, &[]), shard(&[Redis, Valkey91, Redpoll]));
+        let source = start(kind, &[]);
+        let (primary, replicas) = shard(&[Redis, Valkey91, Redpoll]);
         let (mut from, mut to) = (source.client(), primary.client());
         fill(&source, "");
         let commands = ["RESTORE", "RESTORE-ASKING"].into_iter().cycle();
@@ -60,8 +61,8 @@ fn older_replicas_get_restored_keys_and_functions() {
 #[test]
 fn restored_hash_keeps_its_field_expiry_on_redis_and_valkey_replicas() {
     for kind in [Redpoll, Redis88, Valkey91].into_iter().filter(|kind| kind.is_installed()) {
-        let (source, (primary, replicas)) =
-            (start(kind, &[]), shard(&[Redis88, Valkey91, Redpoll]));
+        let source = start(kind, &[]);
+        let (primary, replicas) = shard(&[Redis88, Valkey91, Redpoll]);
         let (mut from, mut to) = (source.client(), primary.client());
         for (key, value) in [("small", "v".to_owned()), ("large", "v".repeat(1_000))] {
             from.run(&format!("HSET {key} a {value} b 2"));

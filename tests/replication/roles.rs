@@ -20,7 +20,8 @@ fn promoted_replica_accepts_partial_resyncs() {
         replicate_from(new, old.port());
         replicate_from(other, old.port());
         expect_equal(old, &[new, other]);
-        let (name, end) = (info(old, "master_replid"), number(old, "master_repl_offset"));
+        let name = info(old, "master_replid");
+        let end = number(old, "master_repl_offset");
 
         expect_ok(new, "REPLICAOF NO ONE");
         assert_eq!(info(new, "role"), "master");

@@ -18,7 +18,8 @@ fn fill_with_clients(server: &TestServer) -> Vec<Client> {
 fn peers_probes_and_saves_get_descriptors_on_a_full_node() {
     const PEERS: usize = 12;
     let peers = TestCluster::unjoined(&[Redpoll; PEERS]);
-    let (few, port) = (["sh", "-c", "ulimit -n 200; exec \"$@\"", "sh"], free_port());
+    let few = ["sh", "-c", "ulimit -n 200; exec \"$@\"", "sh"];
+    let port = free_port();
     let directives =
         ["--cluster-enabled", "yes", "--worker-threads", "2", "--http-port", &port.to_string()];
     let server = TestServer::start_under(&few, &directives);

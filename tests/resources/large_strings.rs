@@ -11,7 +11,8 @@ const SIZE: usize = 32 * MIB;
 
 /// Sets a string in slot 3300, of which LZF saves about half, and returns it.
 fn set_large(server: &TestServer) -> Vec<u8> {
-    let (mut rng, mut client) = (redpoll::base::Rng::from_seed(1), server.client());
+    let mut rng = redpoll::base::Rng::from_seed(1);
+    let mut client = server.client();
     let byte = |at: usize| if at % 4096 < 2048 { rng.below(256) as u8 } else { 0 };
     let part: Vec<u8> = (0..MIB).map(byte).collect();
     for offset in (0..SIZE).step_by(MIB).rev() {
@@ -36,7 +37,8 @@ fn expect_no_copy(server: &TestServer, work: impl FnOnce()) {
 fn saves_and_full_syncs_write_a_large_string_in_pieces() {
     let mut primary = start(Redpoll, &["--appendonly", "yes", "--aof-use-rdb-preamble", "no"]);
     expect_ok(&primary, "CONFIG SET appendonly no auto-aof-rewrite-percentage 0");
-    let (value, replica) = (set_large(&primary), start(Redpoll, &[]));
+    let value = set_large(&primary);
+    let replica = start(Redpoll, &[]);
     expect_no_copy(&primary, || {
         replicate_from(&replica, primary.port());
         wait_until_in_sync(&primary, &[&replica]);

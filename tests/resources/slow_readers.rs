@@ -10,7 +10,8 @@ const KEYS: i64 = 1000;
 fn nearly_full(workers: &str) -> TestServer {
     let server =
         TestServer::start(&["--maxmemory-policy", "allkeys-lru", "--worker-threads", workers]);
-    let (mut client, value) = (server.client(), "v".repeat(5000));
+    let mut client = server.client();
+    let value = "v".repeat(5000);
     (0..KEYS).for_each(|key| assert!(client.call(&["SET", &key.to_string(), &value]).is_ok()));
     let limit = number(&server, "used_memory") + 4 * MIB as i64;
     expect_ok(&server, &format!("CONFIG SET maxmemory {limit}"));
@@ -21,7 +22,9 @@ fn nearly_full(workers: &str) -> TestServer {
 fn stalled_monitor_is_closed_and_evicts_no_keys() {
     // Use one worker: MONITOR lines in a stalled worker's mailbox would count toward `maxmemory`.
     let server = nearly_full("1");
-    let (mut monitor, mut client, text) = (server.client(), server.client(), "x".repeat(100_000));
+    let mut monitor = server.client();
+    let mut client = server.client();
+    let text = "x".repeat(100_000);
     assert!(monitor.run("MONITOR").is_ok());
     eventually("the monitor is closed", || {
         (0..10).for_each(|_| drop(client.call(&["EXISTS", &text])));

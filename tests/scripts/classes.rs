@@ -60,8 +60,8 @@ fn script_in_a_cluster_is_open_for_its_first_32_runs_and_under_strict_locking() 
 
 #[test]
 fn optimistic_script_fails_once_in_a_deadlock_and_is_open_afterwards() {
-    let (cluster, single) =
-        (cluster_node(), start_patient("1", &["--script-locking", "optimistic"]));
+    let cluster = cluster_node();
+    let single = start_patient("1", &["--script-locking", "optimistic"]);
     for server in [&cluster.nodes[0], &single] {
         run_within_slots(server, &transfer(), 32);
         let [failed, succeeded] = cross(server, begin_gated);

@@ -32,7 +32,8 @@ fn active_expiry_spares_keys_that_an_open_script_may_still_lock() {
 fn writers_wait_instead_of_evicting_new_keys_while_a_script_holds_most_of_the_memory() {
     let limit = ["--maxmemory", "32mb", "--maxmemory-policy", "allkeys-lru"];
     let server = start_patient("1", &limit);
-    let (mut client, mut writer) = (server.client(), server.client());
+    let mut client = server.client();
+    let mut writer = server.client();
     (0..400).for_each(|number| drop(client.run(&format!("SETRANGE {{old}}{number} 100000 x"))));
     let _caller = begin_gated(&server, &["EVAL", &gated("GATE"), "1", "old"]);
     let evicted = info(&server, "evicted_keys");

@@ -68,7 +68,8 @@ fn requests_get_their_turn_between_overlapping_scripts() {
     std::thread::scope(|scope| {
         let _stop = StopOnDrop(&stop);
         for (key, millis) in [("a", "37"), ("a", "43"), ("b", "50"), ("b", "53"), ("c", "61")] {
-            let (mut client, stop) = (server.client(), &stop);
+            let mut client = server.client();
+            let stop = &stop;
             scope.spawn(move || {
                 while !stop.load(Ordering::SeqCst) {
                     assert!(client.call(&["EVAL", script, "1", key, millis]).int() > 0);

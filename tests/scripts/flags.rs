@@ -80,7 +80,8 @@ fn check(client: &mut Client, calls: &[Call], refusal: impl Fn(&Call) -> Option<
         let expected = refusal(call).unwrap_or(call.usual_outcome());
         assert_eq!(outcome(&client.call(&call.args)), expected, "{call:?}");
         assert!(client.run("MULTI").is_ok());
-        let (queued, executed) = (client.call(&call.args), client.run("EXEC"));
+        let queued = client.call(&call.args);
+        let executed = client.run("EXEC");
         if call.flags.is_some() && refusal(call).is_some() {
             assert_eq!([outcome(&queued), outcome(&executed)], [expected, "EXECABORT"], "{call:?}");
         } else {
@@ -174,12 +175,14 @@ fn prepare<'a>(node: &TestServer, calls: &'a [Call]) -> Vec<(&'a Call, Client, V
 fn pauses_of_writes_hold_only_scripts_that_may_write() {
     for kind in kinds() {
         let (primary, replica) = pair(kind);
-        let (calls, mut admin) = (calls(&primary, &primary), primary.client());
+        let calls = calls(&primary, &primary);
+        let mut admin = primary.client();
         assert!(admin.run("CONFIG SET shutdown-timeout 3600 repl-timeout 3600").is_ok());
         replica.pause();
         assert!(admin.run("SET key lagging").is_ok());
         for (pause, end) in PAUSES {
-            let (prepared, mut pauser) = (prepare(&primary, &calls), primary.client());
+            let prepared = prepare(&primary, &calls);
+            let mut pauser = primary.client();
             // SHUTDOWN is answered only when it is aborted.
             let is_shutdown = pause == "SHUTDOWN";
             pauser.send(format!("{pause}\r\n").as_bytes()).expect("the node reads");

@@ -40,7 +40,8 @@ fn observers_that_register_during_a_script_see_its_late_writes() {
     let server = start_patient("1", &[]);
     let script = gated("GATE redis.call('set', 'watched', 1) redis.call('rpush', 'queue', 'job')");
     let mut caller = begin_gated(&server, &["EVAL", &script, "1", "reserved"]);
-    let (mut watcher, mut tracker) = (server.client(), server.client());
+    let mut watcher = server.client();
+    let mut tracker = server.client();
     watcher.run("WATCH watched");
     for line in ["HELLO 3", "CLIENT TRACKING ON", "GET watched"] {
         tracker.run(line);
@@ -86,7 +87,8 @@ fn message_is_not_delivered_before_a_later_undeclared_write() {
     let queued = [&["MULTI"][..], &["PUBLISH", "news", "1"], &["EVAL", &script, "0"], &["EXEC"]];
     for request in [alone, queued.map(encode).concat()] {
         let server = start_patient("1", &[]);
-        let (mut subscriber, mut caller) = (server.client(), server.client());
+        let mut subscriber = server.client();
+        let mut caller = server.client();
         subscriber.run("SUBSCRIBE news");
         caller.send(&request).expect("sent");
         eventually("the script is at its gate", || arrivals(&server) == 1);
@@ -136,7 +138,8 @@ fn script_locks_thousands_of_slots_late() {
 #[test]
 fn iteration_never_returns_a_script_s_intermediate_state() {
     let server = start_patient("2", &[]);
-    let (mut scanner, mut caller) = (server.client(), server.client());
+    let mut scanner = server.client();
+    let mut caller = server.client();
     scanner.call(&["EVAL", "for i = 1, 5000 do redis.call('set', 'key:' .. i, 1) end", "0"]);
     scanner.run("SET stable 1");
     let script = "redis.call('rename', KEYS[1], KEYS[2]) for i = 1, 5e5 do end

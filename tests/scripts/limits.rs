@@ -76,7 +76,8 @@ fn requests(client: &mut Client, expression: &str) -> [Vec<String>; 2] {
 #[test]
 fn results_end_in_an_error_at_the_memory_limit() {
     let server = TestServer::start(&["--script-memory-max", "8mb", "--worker-threads", "1"]);
-    let (mut client, page) = (server.client(), "x".repeat(1 << 20));
+    let mut client = server.client();
+    let page = "x".repeat(1 << 20);
     assert!(client.call(&["SET", "page", &page]).is_ok());
     assert_eq!(client.call(&["HSET", "hash", "page", &page]).int(), 1);
     assert_eq!(client.run("SADD set member").int(), 1);

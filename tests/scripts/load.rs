@@ -69,12 +69,14 @@ fn run(workers: &str, seed: u64) {
     for index in 0..ACCOUNTS {
         client.run(&format!("SET account:{index} {BALANCE}"));
     }
-    let (stop, until) = (AtomicBool::new(false), Instant::now() + Duration::from_secs(3));
+    let stop = AtomicBool::new(false);
+    let until = Instant::now() + Duration::from_secs(3);
     let added = std::thread::scope(|scope| {
         let _stop = StopOnDrop(&stop);
         let movers: Vec<_> = (0..4)
             .map(|actor| {
-                let (mut client, mut rng) = (server.client(), Rng::with_seed(seed + actor));
+                let mut client = server.client();
+                let mut rng = Rng::with_seed(seed + actor);
                 scope.spawn(move || {
                     (0..20).for_each(|_| transfer(&mut client, &mut rng));
                     while Instant::now() < until {
@@ -83,7 +85,9 @@ fn run(workers: &str, seed: u64) {
                 })
             })
             .collect();
-        let (mut auditor, mut counter, stop) = (server.client(), server.client(), &stop);
+        let mut auditor = server.client();
+        let mut counter = server.client();
+        let stop = &stop;
         let auditor = scope.spawn(move || {
             while !stop.load(Ordering::SeqCst) {
                 audit(&mut auditor);

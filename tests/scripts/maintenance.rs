@@ -107,7 +107,8 @@ fn expiry_and_eviction_skip_reserved_slots() {
 
 #[test]
 fn demotion_kills_readers_and_awaits_writers() {
-    let (server, other) = (start_patient("1", &[]), start_patient("1", &[]));
+    let server = start_patient("1", &[]);
+    let other = start_patient("1", &[]);
     let mut reader = begin_gated(&server, &["EVAL", &gated("GATE"), "1", "read"]);
     let script = gated("redis.call('incr', KEYS[1]) GATE return redis.call('incr', 'late')");
     let mut writer = begin_gated(&server, &["EVAL", &script, "1", "written"]);
@@ -133,7 +134,8 @@ fn reply_of_a_suspended_script_obeys_min_replicas_to_ack() {
 #[test]
 fn replica_s_script_reads_one_state_while_the_stream_waits_for_it() {
     let primary = start_patient("1", &["--repl-diskless-sync-delay", "0"]);
-    let (replica, mut writer) = (follow(&primary), primary.client());
+    let replica = follow(&primary);
+    let mut writer = primary.client();
     eventually("the replica is in sync", || is_linked(&replica));
     writer.run("MSET early 1 late 1");
     assert_eq!(show(&writer.run("WAIT 1 0")), ":1");
@@ -154,7 +156,8 @@ fn migration_waits_for_a_reserved_slot_and_a_script_does_not_recreate_a_migrated
     let cluster = TestCluster::start(2);
     let (source, target) = (&cluster.nodes[0], &cluster.nodes[1]);
     let id = |node: &TestServer| node.client().run("CLUSTER MYID").text();
-    let (mut client, port) = (source.client(), target.port().to_string());
+    let mut client = source.client();
+    let port = target.port().to_string();
     for line in ["CONFIG SET busy-reply-threshold 600000", "SET b 1", "SET f 1"] {
         assert!(client.run(line).is_ok(), "{line}");
     }
@@ -192,7 +195,8 @@ fn atomic_migration_includes_the_writes_of_a_suspended_script() {
 fn replica_stops_reading_its_stream_while_that_waits_for_a_script() {
     let limits = ["--repl-diskless-sync-delay", "0", "--repl-timeout", "600"];
     let primary = start_patient("1", &limits);
-    let (replica, mut writer) = (follow(&primary), primary.client());
+    let replica = follow(&primary);
+    let mut writer = primary.client();
     eventually("the replica is in sync", || is_linked(&replica));
     let _caller = begin_gated(&replica, &["EVAL_RO", &gated("GATE"), "1", "key"]);
     let value = "x".repeat(1 << 20);
@@ -233,7 +237,8 @@ fn active_expiry_continues_while_a_lost_slot_waits_for_a_script() {
     let cluster = TestCluster::start(2);
     let (source, target) = (&cluster.nodes[0], &cluster.nodes[1]);
     let id = |node: &TestServer| node.client().run("CLUSTER MYID").text();
-    let (mut client, mut operator) = (source.client(), target.client());
+    let mut client = source.client();
+    let mut operator = target.client();
     client.run("SET f 1");
     let _caller = begin_gated(source, &["EVAL", &gated("GATE"), "0"]);
     for line in [format!("IMPORTING {}", id(source)), format!("NODE {}", id(target))] {
@@ -257,7 +262,8 @@ fn slot_that_is_imported_while_its_deletion_waits_has_no_old_keys() {
     let cluster = TestCluster::start(2);
     let (source, target) = (&cluster.nodes[0], &cluster.nodes[1]);
     let id = |node: &TestServer| node.client().run("CLUSTER MYID").text();
-    let (mut client, mut operator) = (source.client(), target.client());
+    let mut client = source.client();
+    let mut operator = target.client();
     client.run("SET f old");
     let mut caller = begin_gated(source, &["EVAL", &gated("GATE return 1"), "0"]);
     for line in [format!("IMPORTING {}", id(source)), format!("NODE {}", id(target))] {

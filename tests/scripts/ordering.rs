@@ -24,7 +24,8 @@ fn now(server: &TestServer) -> i64 {
 
 #[test]
 fn role_change_ends_only_scripts_that_nobody_could_miss() {
-    let (server, other) = (start_patient("1", &[]), start_patient("1", &[]));
+    let server = start_patient("1", &[]);
+    let other = start_patient("1", &[]);
     let script = gated("GATE return redis.call('incr', KEYS[1])");
     let mut in_transaction = server.client();
     for args in [&["MULTI"][..], &["DECR", "from"], &["EVAL", &script, "1", "to"]] {
@@ -67,7 +68,8 @@ fn lifetime_starts_after_the_wait_for_an_undeclared_key() {
         redis.call('set', 'lock', 1, 'px', 3600000) return redis.call('pexpiretime', 'lock')";
     let mut locker = begin_gated(&server, &["EVAL", script, "0"]);
     let_pass(&server, 100);
-    let (earliest, _gate) = (now(&server), open(&server));
+    let earliest = now(&server);
+    let _gate = open(&server);
     assert!(locker.read().expect("a reply").int() >= earliest + 3_600_000 - 1);
 }
 
@@ -110,7 +112,8 @@ fn client_is_not_idle_while_its_script_runs() {
 #[test]
 fn running_transaction_keeps_its_permissions_and_its_scripts() {
     let server = start_patient("2", &[]);
-    let (mut client, mut operator) = (server.client(), server.client());
+    let mut client = server.client();
+    let mut operator = server.client();
     let sha = operator.call(&["SCRIPT", "LOAD", "return redis.call('incr', KEYS[1])"]).text();
     let script = gated("GATE");
     let queued = [&["EVAL", &script, "0"][..], &["INCR", "k"], &["EVALSHA", &sha, "1", "k"]];

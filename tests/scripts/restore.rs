@@ -35,7 +35,8 @@ fn refused_changes_leave_libraries_and_their_variables_as_they_are() {
     let server = TestServer::start(&[]);
     let client = &mut server.client();
     let too_large = LARGE.replace("large", "more").replace("count", "other");
-    let (first, colliding) = (library("first", "one"), library("second", "COUNT"));
+    let first = library("first", "one");
+    let colliding = library("second", "COUNT");
     let refused = [
         (payload(client, &[&first, LARGE]), &["APPEND"][..]),
         (payload(client, &[&first, &colliding]), &["APPEND", "REPLACE"]),
@@ -45,7 +46,8 @@ fn refused_changes_leave_libraries_and_their_variables_as_they_are() {
     let failing = ["", "return +", "redis.missing()", "while true do end"];
     let failing = failing.map(|code| format!("#!lua name=large\n{code}"));
     assert!(!load(client, LARGE).is_error());
-    let (listed, mut calls) = (client.run("FUNCTION LIST WITHCODE"), 3_000_000);
+    let listed = client.run("FUNCTION LIST WITHCODE");
+    let mut calls = 3_000_000;
     for limit in ["5mb", "1mb"] {
         assert!(client.call(&["CONFIG", "SET", "script-memory-max", limit]).is_ok());
         let mut check = |reply: Value, client: &mut Client| {

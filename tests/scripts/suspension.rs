@@ -165,7 +165,8 @@ fn messages_for_a_suspended_connection_count_toward_its_output_limit() {
     client.send(&encode(&["SUBSCRIBE", "news"])).expect("sent");
     client.send(&encode(&["EVAL", &gated("GATE"), "0"])).expect("sent");
     eventually("the script is at its gate", || arrivals(&server) == 1);
-    let (mut publisher, message) = (server.client(), "x".repeat(1 << 20));
+    let mut publisher = server.client();
+    let message = "x".repeat(1 << 20);
     let closed = || info(&server, "client_output_buffer_limit_disconnections");
     (0..4).for_each(|_| drop(publisher.call(&["PUBLISH", "news", &message])));
     assert_eq!(closed(), "0");
@@ -181,7 +182,8 @@ fn only_worker_serves_other_keys_while_migrate_waits_for_its_target() {
         let server = start("1", &[]);
         let target = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let port = target.local_addr().expect("it is bound").port().to_string();
-        let (mut client, mut caller) = (server.client(), server.client());
+        let mut client = server.client();
+        let mut caller = server.client();
         client.run("SET moving 1");
         let migrate = encode(&["MIGRATE", "127.0.0.1", &port, "moving", "0", "600000"]);
         let wrapped = [encode(&["MULTI"]), migrate.clone(), encode(&["EXEC"])].concat();
@@ -200,7 +202,8 @@ fn only_worker_serves_other_keys_while_migrate_waits_for_its_target() {
 #[test]
 fn served_client_does_not_wait_for_a_later_script_of_the_pipeline() {
     let server = start_patient("1", &[]);
-    let (mut client, script) = (server.client(), gated("if ARGV[1] then GATE end"));
+    let mut client = server.client();
+    let script = gated("if ARGV[1] then GATE end");
     // Only a script that has been quick shares a batch.
     let sha = client.call(&["SCRIPT", "LOAD", &script]).text();
     client.send(&encode(&["EVALSHA", &sha, "0"]).repeat(200)).expect("sent");

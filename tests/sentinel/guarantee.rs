@@ -85,7 +85,8 @@ fn round(group: &mut Group, name: &str, happen: impl FnOnce(&mut TestServer)) {
     let at = group.servers.iter().position(|server| server.port() == old).expect("one of ours");
     let mut primary = group.servers.remove(at);
     let acknowledged: Vec<String> = std::thread::scope(|scope| {
-        let (group, stop) = (&*group, &stop);
+        let group = &*group;
+        let stop = &stop;
         let write = |writer| move || write(group, &format!("{name}:{writer}"), stop);
         let writers: Vec<_> = (0..WRITERS).map(|writer| scope.spawn(write(writer))).collect();
         let ending = StopOnDrop(stop);

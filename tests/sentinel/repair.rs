@@ -120,7 +120,8 @@ fn former_primary_is_demoted_although_a_sentinel_announces_it_under_another_name
 
 #[test]
 fn lone_sentinel_below_its_quorum_does_not_replace_unrelated_data() {
-    let (wrong, real) = (TestServer::start(&[]), TestServer::start(&[]));
+    let wrong = TestServer::start(&[]);
+    let real = TestServer::start(&[]);
     assert!(wrong.client().run("SET stray 1").is_ok() && real.client().run("SET real 1").is_ok());
     let lines = format!(
         "sentinel monitor m 127.0.0.1 {} 2\nsentinel known-replica m 127.0.0.1 {}",

@@ -123,8 +123,8 @@ fn sentinel_authenticates_and_runs_notification_scripts() {
         let run_id = client.run("SENTINEL MASTER m").field("runid");
         run_id.is_some_and(|id| id.text().len() == 40)
     });
-    let (script, reported) =
-        (sentinel.directory().join("script"), sentinel.directory().join("told"));
+    let script = sentinel.directory().join("script");
+    let reported = sentinel.directory().join("told");
     fs::write(&script, format!("#!/bin/sh\necho \"$1 $2\" >> {}\n", reported.display()))
         .expect("ours");
     fs::set_permissions(&script, fs::Permissions::from_mode(0o755)).expect("ours");

@@ -36,7 +36,8 @@ fn replica_accepts_writes_soon_after_the_primary_is_killed() {
     }
     for (mut times, kind) in times.into_iter().zip(kinds) {
         times.sort_unstable();
-        let (median, last) = (times[times.len() / 2], times[times.len() - 1]);
+        let median = times[times.len() / 2];
+        let last = times[times.len() - 1];
         println!("{kind:?} sentinels: median {median:?}, longest {last:?} after the kill");
     }
 }

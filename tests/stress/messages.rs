@@ -17,7 +17,9 @@ const BURST: usize = 16;
 
 /// Publishes `publisher:number`, numbered per channel, until the time is over. Returns the count.
 fn publish(run: &Run, actor: u64) -> u64 {
-    let (mut rng, mut client, mut numbers) = (run.rng(actor), run.client(), [0; CHANNELS]);
+    let mut rng = run.rng(actor);
+    let mut client = run.client();
+    let mut numbers = [0; CHANNELS];
     let mut sent = 0;
     while sent == 0 || run.is_running() {
         let count = rng.usize(1..BURST);
@@ -54,7 +56,9 @@ impl Order {
 /// Stays subscribed for the whole run. Returns the number of messages and a hash of their order.
 fn listen(run: &Run, actor: u64, ready: &std::sync::Barrier) -> (u64, u64) {
     let mut hasher = DefaultHasher::new();
-    let (mut client, mut order, mut count) = (run.client(), Order::default(), 0);
+    let mut client = run.client();
+    let mut order = Order::default();
+    let mut count = 0;
     let pattern = actor.is_multiple_of(2);
     let subscriptions = if pattern { 2 } else { CHANNELS + 1 };
     client.run(if pattern { "PSUBSCRIBE channel:*" } else { "SUBSCRIBE channel:0" });
@@ -76,7 +80,9 @@ fn listen(run: &Run, actor: u64, ready: &std::sync::Barrier) -> (u64, u64) {
 
 /// Subscribes and unsubscribes repeatedly. No message may arrive after the unsubscription.
 fn come_and_go(run: &Run, actor: u64) {
-    let (mut rng, mut client, mut order) = (run.rng(actor), run.client(), Order::default());
+    let mut rng = run.rng(actor);
+    let mut client = run.client();
+    let mut order = Order::default();
     while run.is_running() {
         let channel = format!("channel:{}", rng.usize(..CHANNELS));
         let token = rng.u32(..).to_string();

@@ -94,9 +94,13 @@ fn number(value: &Value) -> i64 {
 
 /// Moves amounts between accounts, and returns the number of transactions.
 fn move_amounts(run: &Run, actor: u64) -> u64 {
-    let (mut rng, mut client, mut moved) = (run.rng(actor), run.client(), 0);
+    let mut rng = run.rng(actor);
+    let mut client = run.client();
+    let mut moved = 0;
     while moved == 0 || run.is_running() {
-        let (from, to, amount) = (rng.usize(..ACCOUNTS), rng.usize(..ACCOUNTS), rng.i64(0..50));
+        let from = rng.usize(..ACCOUNTS);
+        let to = rng.usize(..ACCOUNTS);
+        let amount = rng.i64(0..50);
         let mut lines = vec!["MULTI".to_owned(), format!("DECRBY account:{from} {amount}")];
         if rng.u8(..20) == 0 {
             lines.push("SELECT 0".to_owned()); // covers lock planning for a queued SELECT
@@ -115,7 +119,8 @@ fn move_amounts(run: &Run, actor: u64) -> u64 {
 
 /// Adds the accounts up, in one command or in a transaction.
 fn audit(run: &Run, actor: u64) {
-    let (mut rng, mut client) = (run.rng(actor), run.client());
+    let mut rng = run.rng(actor);
+    let mut client = run.client();
     let names: Vec<String> = (0..ACCOUNTS).map(|index| format!("account:{index}")).collect();
     while run.is_running() {
         let balances = if rng.bool() {
@@ -133,7 +138,9 @@ fn audit(run: &Run, actor: u64) {
 
 /// Increments a counter with WATCH, and returns the number of successes.
 fn count_up(run: &Run, actor: u64) -> u64 {
-    let (mut rng, mut client, mut added) = (run.rng(actor), run.client(), 0);
+    let mut rng = run.rng(actor);
+    let mut client = run.client();
+    let mut added = 0;
     while added == 0 || run.is_running() {
         client.run("WATCH counter other");
         let value = number(&client.run("GET counter"));

@@ -16,8 +16,8 @@ fn keys_and_randomkey_see_every_rename_whole() {
         let _ending = StopOnDrop(&run.done);
         scope.spawn(|| {
             let lines = ["RENAME a b", "RENAME b c", "RENAME c a"].repeat(200);
-            let (mut client, lines) =
-                (run.client(), Vec::from_iter(lines.into_iter().map(String::from)));
+            let mut client = run.client();
+            let lines = Vec::from_iter(lines.into_iter().map(String::from));
             while run.is_running() {
                 pipeline(&mut client, &lines);
             }
@@ -82,7 +82,8 @@ fn paused_replica_applies_nothing() {
         eventually("the replica has the key", || has("before"));
         let mut operator = replica.client();
         operator.run("CLIENT PAUSE 3600000 WRITE");
-        let (start, value) = (received(&mut operator), "after".repeat(1_000));
+        let start = received(&mut operator);
+        let value = "after".repeat(1_000);
         writer.run(&format!("SET k {value}"));
         eventually("the write has arrived", || received(&mut operator) > start + 5_000);
         (0..100).for_each(|_| assert!(has("before"), "{lag}"));

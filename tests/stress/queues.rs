@@ -17,7 +17,9 @@ const BACKLOG_MAX: i64 = 200;
 
 /// Pushes elements of the form `producer:queue:number`, and returns them.
 fn produce(run: &Run, producer: u64) -> Vec<String> {
-    let (mut rng, mut client, mut pushed) = (run.rng(producer), run.client(), Vec::new());
+    let mut rng = run.rng(producer);
+    let mut client = run.client();
+    let mut pushed = Vec::new();
     let mut numbers = [0; QUEUES.len()];
     while numbers == [0; QUEUES.len()] || run.is_running() {
         let mut push = |queue: usize| {
@@ -55,7 +57,8 @@ fn is_over(run: &Run, client: &mut Client) -> bool {
 
 /// Moves elements from the first queue to the last.
 fn relay(run: &Run, actor: u64) {
-    let (mut rng, mut client) = (run.rng(actor), run.client());
+    let mut rng = run.rng(actor);
+    let mut client = run.client();
     while !is_over(run, &mut client) {
         let timeout = ["0.05", "0.01", "0.2"][rng.usize(..3)];
         client.run(&format!("BLMOVE in out LEFT RIGHT {timeout}"));
@@ -64,7 +67,9 @@ fn relay(run: &Run, actor: u64) {
 
 /// Pops elements and returns them in order.
 fn consume(run: &Run, actor: u64) -> Vec<String> {
-    let (mut rng, mut client, mut popped) = (run.rng(actor), run.client(), Vec::new());
+    let mut rng = run.rng(actor);
+    let mut client = run.client();
+    let mut popped = Vec::new();
     client.run(&format!("CLIENT SETNAME consumer{actor}"));
     while !is_over(run, &mut client) {
         let line = match rng.u8(..4) {
@@ -88,7 +93,8 @@ fn consume(run: &Run, actor: u64) -> Vec<String> {
 
 /// Ends the waits of consumers, as their timeouts would.
 fn unblock(run: &Run, actor: u64) {
-    let (mut rng, mut client) = (run.rng(actor), run.client());
+    let mut rng = run.rng(actor);
+    let mut client = run.client();
     while run.is_running() {
         let list = client.run("CLIENT LIST").text();
         let ids = list.lines().filter(|line| line.contains("name=consumer"));
@@ -114,7 +120,8 @@ fn assert_in_order(popped: &[String]) {
 fn every_element_is_popped_once_and_in_order() {
     support::run_alone();
     run(|run| {
-        let (mut pushed, mut popped) = (Vec::new(), Vec::new());
+        let mut pushed = Vec::new();
+        let mut popped = Vec::new();
         std::thread::scope(|scope| {
             let ending = StopOnDrop(&run.done);
             let spawn = |actor| scope.spawn(move || consume(run, actor));

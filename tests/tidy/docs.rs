@@ -98,7 +98,8 @@ fn broken_links_and_paths_are_found() {
 #[test]
 fn summary_lists_every_page_and_the_readme_is_short() {
     let read = |page: &str| fs::read_to_string(root().join(page)).unwrap();
-    let (summary, files) = (read("docs/SUMMARY.md"), repository_files());
+    let summary = read("docs/SUMMARY.md");
+    let files = repository_files();
     let listed: BTreeSet<_> = summary.lines().flat_map(links).chain(["SUMMARY.md"]).collect();
     let pages = files.iter().filter_map(|file| file.strip_prefix("docs/"));
     let missing: Vec<_> = pages.filter(|it| it.ends_with(".md") && !listed.contains(it)).collect();

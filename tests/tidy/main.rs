@@ -165,7 +165,9 @@ fn roots(path: &str) -> Vec<&str> {
     let Some(group) = path.strip_prefix('{') else {
         return words(path).next().map(|(_, word)| word).into_iter().collect();
     };
-    let (mut depth, mut start, mut names) = (0, 0, Vec::new());
+    let mut depth = 0;
+    let mut start = 0;
+    let mut names = Vec::new();
     for (index, c) in group.char_indices() {
         match c {
             '{' => depth += 1,
@@ -315,7 +317,8 @@ fn check_words(path: &str, text: &str) -> Vec<Breach> {
     for (index, line) in text.lines().enumerate() {
         for word in forbidden.iter().filter(|word| contains_word(line, word)) {
             let what = format!("the text {word:?}");
-            let (path, line) = (path.to_string(), index + 1);
+            let path = path.to_string();
+            let line = index + 1;
             breaches.push(Breach { rule: "forbidden text", path, line, what });
         }
     }

@@ -29,7 +29,9 @@ fn declared(page: &Source) -> Vec<(String, String)> {
 
 #[test]
 fn every_setting_with_an_effect_is_read_and_tested() {
-    let (mut settings, mut read, mut tested) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
+    let mut settings = Vec::new();
+    let mut read = BTreeSet::new();
+    let mut tested = BTreeSet::new();
     for path in repository_files().iter().filter(|path| path.ends_with(".rs")) {
         let source = Source::new(path, &fs::read_to_string(root().join(path)).unwrap());
         if source.is_under(&["src/config/table/"]) {

@@ -119,7 +119,8 @@ fn test_lines(path: &str, code: &str) -> Vec<bool> {
 
 /// The last line of the item that starts at `from`: its closing brace, or its semicolon.
 fn block_end(lines: &[&str], from: usize) -> usize {
-    let (mut depth, mut opened) = (0i32, false);
+    let mut depth = 0i32;
+    let mut opened = false;
     for (index, line) in lines.iter().enumerate().skip(from) {
         for c in line.chars() {
             match c {

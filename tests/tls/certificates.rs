@@ -113,7 +113,8 @@ static CASES: LazyLock<(Pki, Vec<Case>)> = LazyLock::new(|| {
     for (index, (issuer, more, options, sent, trusted, refusal)) in ROWS.iter().enumerate() {
         let unusual = if more.is_empty() { "" } else { CA_LEAF };
         for (kind, base) in [("usual", V3), ("unusual", unusual)] {
-            let (name, extensions) = (format!("{kind}{index}"), format!("{base};{more}"));
+            let name = format!("{kind}{index}");
+            let extensions = format!("{base};{more}");
             pki.write(&format!("{name}.key"), pki.read("node.key"));
             pki.issue(&name, issuer, extensions.trim_matches(';'), options);
             let chain = format!("{name} {sent}").trim().to_owned();
@@ -243,7 +244,8 @@ fn server_loads_every_common_key_format() {
     let pki = Pki::new();
     pki.issue("node", "ca", "", "");
     let (server, port) = pki.serve(Kind::Redpoll, "node", "--tls-auto-reload-interval 0");
-    let (mut admin, pair) = (server.client(), pki.path("own"));
+    let mut admin = server.client();
+    let pair = pki.path("own");
     let set = format!("CONFIG SET tls-cert-file {pair}.crt tls-key-file {pair}.key");
     let encrypt = "pkcs8 -topk8 -in node.key -passout pass:sesame";
     let convert = "convert the key with `openssl pkcs8 -topk8";

@@ -124,11 +124,13 @@ impl Cases {
         self.expect("below-netscape", "netscape", true);
         self.issue("proxy", "ca", "proxyCertInfo=language:id-ppl-anyLanguage", "");
         self.expect("proxy", "ca", false);
-        let (mut issuer, mut chain) = ("ca".to_owned(), String::new());
+        let mut issuer = "ca".to_owned();
+        let mut chain = String::new();
         for length in 1..=10 {
             let name = format!("long{length}");
             self.issue(&name, &issuer, "basicConstraints=CA:TRUE", "");
-            (chain, issuer) = (format!("{name} {chain}"), name);
+            chain = format!("{name} {chain}");
+            issuer = name;
         }
         self.expect(chain.trim(), "ca", true);
     }
@@ -141,7 +143,8 @@ fn verdicts_on_constraints_extensions_and_issuers_match_the_peers() {
     cases.add_constraints();
     cases.add_extensions();
     cases.add_issuers();
-    let (pki, mut wrong) = (&cases.pki, Vec::new());
+    let pki = &cases.pki;
+    let mut wrong = Vec::new();
     for kind in kinds().into_iter().filter(|it| *it != Kind::Redis || is_usual_reference()) {
         let (server, port) = pki.serve(kind, "node", "");
         for (chain, trusted, is_accepted) in &cases.list {
@@ -184,7 +187,8 @@ fn own_chain_is_completed_from_the_ca_file() {
         assert_eq!(client.tls().and_then(|it| it.peer_certificates()).map(<[_]>::len), Some(3));
     }
     // The server now trusts only the root, so the tool has to send the intermediates.
-    let (all, pair) = (pki.bundle("all.pem", "ca upper lower"), pki.path("node"));
+    let all = pki.bundle("all.pem", "ca upper lower");
+    let pair = pki.path("node");
     let (_, output) =
         tool(&format!("info 127.0.0.1:{port} --cacert {all} --cert {pair}.crt --key {pair}.key"));
     assert!(output.contains("cluster") && !output.contains("certificate"), "{output}");

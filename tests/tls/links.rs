@@ -9,7 +9,8 @@ const AT_ONCE: [&str; 4] = ["--repl-diskless-sync-delay", "0", "--rdbcompression
 
 /// Writes values of several records each.
 fn fill(port: u16, prefix: &str) {
-    let (mut client, mut rng) = (Client::connect(port), fastrand::Rng::with_seed(1));
+    let mut client = Client::connect(port);
+    let mut rng = fastrand::Rng::with_seed(1);
     let mut value = vec![0; 100_000];
     for index in 0..30 {
         rng.fill(&mut value);

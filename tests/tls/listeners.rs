@@ -12,7 +12,9 @@ fn tls_port_opens_moves_and_replaces_the_plain_port_at_run_time() {
     let mut directives: Vec<&str> = certificates.iter().map(String::as_str).collect();
     directives.extend(["--min-replicas-to-ack", "1"]);
     let server = TestServer::start(&directives);
-    let (plain, first, second) = (server.port(), tls::free_port(), tls::free_port());
+    let plain = server.port();
+    let first = tls::free_port();
+    let second = tls::free_port();
     assert_eq!(info(plain, "listener2"), "");
     expect_ok(plain, &format!("CONFIG SET tls-port {first}"));
     let mut established = Client::connect(first);

@@ -37,7 +37,8 @@ fn start_tls_only(kind: Kind, directives: &[&str]) -> TestServer {
 #[track_caller]
 fn start_with_both_ports(directives: &[&str]) -> (TestServer, u16) {
     let _plain = tls::disable();
-    let (port, certificates) = (tls::free_port(), tls::certificate_directives());
+    let port = tls::free_port();
+    let certificates = tls::certificate_directives();
     let number = port.to_string();
     let mut all: Vec<&str> = certificates.iter().map(String::as_str).collect();
     all.extend(["--tls-port", &number]);

@@ -114,13 +114,15 @@ impl Pki {
 
     /// The options of a client that trusts `ca` and presents the pair `name`.
     pub fn client_options(&self, name: &str) -> String {
-        let (ca, pair) = (self.path("ca.crt"), self.path(name));
+        let ca = self.path("ca.crt");
+        let pair = self.path(name);
         format!("--tls --cacert {ca} --cert {pair}.crt --key {pair}.key")
     }
 
     /// The directives of a server that trusts `ca` and presents the pair `name`.
     pub fn directives(&self, name: &str) -> String {
-        let (ca, pair) = (self.path("ca.crt"), self.path(name));
+        let ca = self.path("ca.crt");
+        let pair = self.path(name);
         format!("--tls-ca-cert-file {ca} --tls-cert-file {pair}.crt --tls-key-file {pair}.key")
     }
 

@@ -90,7 +90,8 @@ fn unusable_files_keep_the_previous_pair_and_settings() {
         ("tls-key-file", "first.crt", "no private key"),
         ("tls-ca-cert-file", "empty", "no certificate"),
     ] {
-        let (before, logged) = (admin.run("CONFIG GET tls-* maxmemory"), server.log().len());
+        let before = admin.run("CONFIG GET tls-* maxmemory");
+        let logged = server.log().len();
         let reply = admin.run(&format!("CONFIG SET maxmemory 1gb {setting} {}", pki.path(file)));
         assert!([setting, REFUSED].iter().all(|part| reply.to_string().contains(part)), "{reply}");
         eventually(reason, || server.log()[logged..].contains(reason));
@@ -109,7 +110,8 @@ fn config_requests_keep_their_order_while_files_are_read() {
     let pki = two_pairs();
     let (server, port) = pki.serve(Kind::Redpoll, "first", "");
     let mut admin = server.client();
-    let (certificate, key) = (pki.path("second.crt"), pki.path("second.key"));
+    let certificate = pki.path("second.crt");
+    let key = pki.path("second.key");
     let commands: [&[&str]; 6] = [
         &["MULTI"],
         &["CONFIG", "SET", "tls-cert-file", &certificate, "tls-key-file", &key, "timeout", "77"],
@@ -157,7 +159,8 @@ fn automatic_reload_refuses_a_certificate_that_breaks_outgoing_links() {
     let serve = |more: &str| {
         pki.serve(Kind::Redpoll, "mount/tls", &format!("--tls-auto-reload-interval 1 {more}")).0
     };
-    let (dialing, listening) = (serve("--tls-replication yes"), serve("--tls-replication no"));
+    let dialing = serve("--tls-replication yes");
+    let listening = serve("--tls-replication no");
     let uses = |port, name| info(port, "tls_server_cert_serial") == pki.serial(name);
     for (name, reason) in [("server", "its key usage"), ("foreign", "no trusted root")] {
         mount(&pki, name, name);
@@ -317,7 +320,8 @@ fn damaged_ca_stays_trusted_until_its_file_is_removed() {
     pki.issue("other", "other", CA, "");
     pki.issue("guest", "other", LEAF, "");
     fs::create_dir(pki.path("cas")).expect("a directory");
-    let (own, other) = (pki.read("ca.crt"), pki.read("other.crt"));
+    let own = pki.read("ca.crt");
+    let other = pki.read("other.crt");
     let replace = |contents: &str| {
         pki.write("next", contents);
         fs::rename(pki.path("next"), pki.path("cas/other.pem")).expect("a swap");
@@ -355,7 +359,8 @@ fn corrupt_files_never_stop_the_server() {
     let (server, _) = pki.serve(Kind::Redpoll, "first", directives);
     let mut admin = server.client();
     for (setting, file) in [("tls-ca-cert-file", "first.crt"), ("tls-key-file", "scrypt.key")] {
-        let (text, mut refused) = (pki.read(file), 0);
+        let text = pki.read(file);
+        let mut refused = 0;
         let set = format!("CONFIG SET {setting} {}", pki.path("corrupt"));
         for at in 0..text.len() {
             let digit = ["A", "/", "g"][at % 3];

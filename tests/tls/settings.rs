@@ -175,7 +175,8 @@ fn server_does_not_start_without_usable_certificates() {
     let pki = Pki::new();
     let pair = format!("--tls-cert-file {0}.crt --tls-key-file {0}.key", pki.path("ca"));
     for (more, named) in [("", "tls-cert-file"), (pair.as_str(), "tls-ca-cert-file")] {
-        let (port, dir) = (free_port(), pki.path(""));
+        let port = free_port();
+        let dir = pki.path("");
         let line = format!("server --port 0 --bind 127.0.0.1 --tls-port {port} --dir {dir} {more}");
         let (started, output) = run_to_end(&binary(), &line.split_whitespace().collect::<Vec<_>>());
         assert!(!started && output.contains(&format!("configure TLS: {named}")), "{output}");
@@ -185,7 +186,8 @@ fn server_does_not_start_without_usable_certificates() {
 #[test]
 fn passphrases_reach_neither_the_logs_nor_monitors() {
     let (_pki, server, _) = start();
-    let (mut admin, mut monitor) = (server.client(), server.client());
+    let mut admin = server.client();
+    let mut monitor = server.client();
     assert!(admin.run("CONFIG SET slowlog-log-slower-than 0 loglevel debug").is_ok());
     assert!(monitor.run("MONITOR").is_ok());
     let passphrases = "CONFIG SET tls-key-file-pass sesame tls-client-key-file-pass sesame";

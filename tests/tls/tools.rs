@@ -38,7 +38,8 @@ fn errors_say_which_kind_of_port_or_certificate_is_wrong() {
     let pki = Pki::new();
     pki.issue("node", "ca", LEAF, "");
     let (node, port) = single_node(&pki, "node");
-    let (options, ca) = (pki.client_options("node"), pki.path("ca.crt"));
+    let options = pki.client_options("node");
+    let ca = pki.path("ca.crt");
     done(&format!("info rediss://localhost:{port} {}", options.replace("--tls ", "")));
     expect_failure(&format!("info 127.0.0.1:{port}"), "connect with --tls");
     expect_failure(&format!("info 127.0.0.1:{} {options}", node.port()), "may not use TLS");
@@ -47,7 +48,8 @@ fn errors_say_which_kind_of_port_or_certificate_is_wrong() {
     expect_failure(&format!("info 127.0.0.1:{port} --cacert {ca}.x"), "--cacert: ");
     pki.openssl("pkcs8 -topk8 -in node.key -passout pass:sesame -out locked.key");
     pki.write("both.pem", pki.read("node.crt") + &pki.read("locked.key"));
-    let (directory, both) = (pki.path(""), pki.path("both.pem"));
+    let directory = pki.path("");
+    let both = pki.path("both.pem");
     let line = format!("info 127.0.0.1:{port} --cacertdir {directory} --cert {both}");
     expect_failure(&line, "no passphrase");
     done(&format!("{line} --key-pass sesame"));

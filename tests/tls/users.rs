@@ -54,7 +54,8 @@ fn resumed_session_ends_when_its_certificate_expires() {
         let now = std::time::UNIX_EPOCH.elapsed().expect("a clock").as_secs();
         let end = x509_parser::time::ASN1Time::from_timestamp((now + seconds).cast_signed());
         let end = end.expect("a time").to_datetime();
-        let (month, (hour, minute, second)) = (u8::from(end.month()), end.to_hms());
+        let month = u8::from(end.month());
+        let (hour, minute, second) = end.to_hms();
         let end =
             format!("{}{month:02}{:02}{hour:02}{minute:02}{second:02}Z", end.year(), end.day());
         pki.issue("brief", "ca", LEAF, &format!("-enddate {end}"));

@@ -165,7 +165,7 @@ impl Candidacy {
         let Some(node) = cx.table.get(primary) else { return };
         let mut probes = Vec::new();
         // Slots that the primary has stopped claiming may belong to a node with an older epoch.
-        let given_up = node.slots.intersection(&cx.table.not_claimed());
+        let given_up = node.slots.intersection(cx.table.not_claimed());
         if !given_up.is_empty() {
             probes.push(Header {
                 slots: given_up,

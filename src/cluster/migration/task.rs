@@ -171,7 +171,7 @@ impl Task {
         tracing::info!(task = %self.id, reason, "slot import failed, retrying");
         self.is_asked = false;
         self.asks_at = now + RETRY;
-        self.retries = self.retries + 1;
+        self.retries += 1;
         self.last_error = reason;
     }
 

@@ -142,8 +142,8 @@ fn densities(rates: &Curve) -> Curve {
             && later_hit * ticks > hit * later_ticks
         {
             let unused = 1.0 - hit;
-            hit = hit + unused * later_hit;
-            ticks = ticks + unused * later_ticks;
+            hit += unused * later_hit;
+            ticks += unused * later_ticks;
             end = later_end;
         }
         best[band] = (hit, ticks, end);

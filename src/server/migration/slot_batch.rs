@@ -44,8 +44,8 @@ pub(super) fn divide(server: &Server, slots: &SlotSet) -> Vec<SlotBatch> {
         match batches.last_mut() {
             Some(last) if last.bytes + bytes <= BATCH_BYTES => {
                 last.slots.insert(slot);
-                last.keys = last.keys + keys;
-                last.bytes = last.bytes + bytes;
+                last.keys += keys;
+                last.bytes += bytes;
             }
             _ => batches.push(SlotBatch { slots: [slot].into_iter().collect(), keys, bytes }),
         }

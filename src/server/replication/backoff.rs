@@ -24,7 +24,7 @@ impl ResyncBackoff {
             self.count = 0;
         }
         let seconds = PAUSE_MAX_SECS.min(1 << self.count.min(16));
-        self.count = self.count + 1;
+        self.count += 1;
         self.until = now + Millis::from_secs(seconds);
         Duration::from_secs(seconds)
     }

@@ -7,8 +7,8 @@ use super::model::Level;
 fn scaled(mut value: f64, step: f64, units: &[&str]) -> String {
     let mut index = 0;
     while value >= 999.5 && index + 1 < units.len() {
-        value = value / step;
-        index = index + 1;
+        value /= step;
+        index += 1;
     }
     let decimals = usize::from(value < 99.95 && (index > 0 || value.fract() != 0.0));
     format!("{value:.decimals$}{}", units[index])

@@ -263,12 +263,12 @@ impl List {
             while let Some((element, next)) = list.entry(at) {
                 show(element);
                 at = next;
-                left = left - 1;
+                left -= 1;
                 if left == 0 {
                     return;
                 }
             }
-            node = node + 1;
+            node += 1;
             at = list.start();
         }
     }

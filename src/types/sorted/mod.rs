@@ -140,7 +140,7 @@ impl<K: Ord + Clone, V: Clone> SortedMap<K, V> {
             Some((bound, entries)) if is_last && at == entries.len() => {
                 lower(bound, entries);
                 self.chunks.push((key.clone(), Arc::default()));
-                chunk = chunk + 1;
+                chunk += 1;
                 at = 0;
             }
             Some((bound, entries)) => {
@@ -148,8 +148,8 @@ impl<K: Ord + Clone, V: Clone> SortedMap<K, V> {
                 let upper = Arc::make_mut(entries).split_off(CHUNK_MAX / 2);
                 self.chunks.insert(chunk + 1, (upper[0].0.clone(), Arc::new(upper)));
                 if at > CHUNK_MAX / 2 {
-                    chunk = chunk + 1;
-                    at = at - CHUNK_MAX / 2;
+                    chunk += 1;
+                    at -= CHUNK_MAX / 2;
                 }
             }
             // Allocate little for the first entry, because many maps never get a second one.

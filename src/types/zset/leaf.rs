@@ -225,7 +225,7 @@ pub(super) fn partition_point(
         if !before(here) {
             break;
         }
-        index = index + 1;
+        index += 1;
         at = next;
     }
     (index, at)

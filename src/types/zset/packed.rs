@@ -48,7 +48,7 @@ pub(super) fn find(pack: &Pack, member: &[u8]) -> Option<Found> {
             return Some(Found { at, rank, score });
         }
         at = next;
-        rank = rank + 1;
+        rank += 1;
     }
     None
 }

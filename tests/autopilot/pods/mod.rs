@@ -154,7 +154,8 @@ fn load(
 
 /// Writes `count` values of 8 KB under new keys.
 fn fill(client: &mut Client, next: &mut u64, count: u64) -> Option<()> {
-    let (value, keys) = ("v".repeat(8000), *next..*next + count);
+    let value = "v".repeat(8000);
+    let keys = *next..*next + count;
     *next += count;
     let requests = keys.flat_map(|key| encode(&["SET", &format!("page{key}"), &value]));
     client.send(&requests.collect::<Vec<_>>()).ok()?;
@@ -194,12 +195,17 @@ fn cache_heals_within_its_memory_limit() {
     }
     let maxmemory = if number("REDPOLL_POD_SECONDS").is_some() { "75%" } else { "10%" };
     let mut set = PodSet::start(6, &format!("{CACHE} --maxmemory {maxmemory}"));
-    let (gateways, stop, oldest) = (set.gateways(), AtomicBool::new(false), AtomicU64::new(0));
-    let (mut next, kinds) = (1 << 40, [&SURVIVABLE[..], &[LostShard, ReturningShard]].concat());
+    let gateways = set.gateways();
+    let stop = AtomicBool::new(false);
+    let oldest = AtomicU64::new(0);
+    let mut next = 1 << 40;
+    let kinds = [&SURVIVABLE[..], &[LostShard, ReturningShard]].concat();
     std::thread::scope(|scope| {
         let _stop = StopOnDrop(&stop);
         let mut key = 0;
-        let (gateways, stop, oldest) = (&gateways, &stop, &oldest);
+        let gateways = &gateways;
+        let stop = &stop;
+        let oldest = &oldest;
         scope.spawn(move || {
             load(gateways, stop, |client| {
                 fill(client, &mut key, 10)?;
@@ -245,7 +251,9 @@ fn durable_shard_loses_no_write() {
     }
     let mut set = PodSet::start(3, DURABLE);
     write_markers(&set, 0);
-    let (gateways, stop, mut acknowledged) = (set.gateways(), AtomicBool::new(false), Vec::new());
+    let gateways = set.gateways();
+    let stop = AtomicBool::new(false);
+    let mut acknowledged = Vec::new();
     std::thread::scope(|scope| {
         let _stop = StopOnDrop(&stop);
         scope.spawn(|| {

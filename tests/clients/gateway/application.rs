@@ -34,9 +34,11 @@ pub fn process(args: &[String]) -> Part {
 /// are the thread's output.
 pub fn thread(pause_millis: u64, mut submit: impl FnMut(usize) -> String + Send + 'static) -> Part {
     let output = Arc::new(Mutex::new(String::new()));
-    let (written, (running, stop)) = (Arc::clone(&output), mpsc::channel::<()>());
+    let written = Arc::clone(&output);
+    let (running, stop) = mpsc::channel::<()>();
     std::thread::spawn(move || {
-        let (mut number, pause) = (0, Duration::from_millis(pause_millis));
+        let mut number = 0;
+        let pause = Duration::from_millis(pause_millis);
         while stop.recv_timeout(pause) == Err(RecvTimeoutError::Timeout) {
             let lines = submit(number) + "\n";
             written.lock().push_str(&lines);
@@ -146,7 +148,8 @@ impl Application {
 
     /// Prints the counts of each phase, and returns whether all are within their limits.
     pub fn report(&mut self, gateway: &mut Client) -> bool {
-        let (name, phases) = (self.name, std::mem::take(&mut self.ended));
+        let name = self.name;
+        let phases = std::mem::take(&mut self.ended);
         if let Jobs::Stored = self.jobs {
             for tag in ["a", "b", "c"] {
                 for job in gateway.run(&format!("LRANGE {{{tag}}}{name}:jobs 0 -1")).items() {
@@ -158,8 +161,9 @@ impl Application {
         }
         let mut has_passed = true;
         for phase in &phases {
-            let (accepted, lost, errors) =
-                (phase.accepted.len(), self.lost(phase), phase.errors.len());
+            let accepted = phase.accepted.len();
+            let lost = self.lost(phase);
+            let errors = phase.errors.len();
             let repeated = phase.accepted.iter().filter(|it| self.runs.get(it) > Some(&1)).count();
             let is_undisturbed = match &phase.errors[..] {
                 [] => repeated == 0,

@@ -124,7 +124,8 @@ impl Drop for Deployment {
 
 /// The arguments that run a command line in the applications' directory and environment.
 pub fn command(tools: &Path, port: u16, line: &str) -> Vec<String> {
-    let (tools, path) = (tools.display(), std::env::var("PATH").unwrap_or_default());
+    let tools = tools.display();
+    let path = std::env::var("PATH").unwrap_or_default();
     let prefix = [
         "env".to_owned(),
         format!("--chdir={}", script("gateway").display()),

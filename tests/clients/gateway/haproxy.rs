@@ -18,7 +18,8 @@ pub struct Haproxy {
 impl Haproxy {
     /// Returns when every node has passed the checks of both backends.
     pub fn start(nodes: &[TestServer]) -> Haproxy {
-        let (port, admin_port) = (free_port(), free_port());
+        let port = free_port();
+        let admin_port = free_port();
         let global =
             format!("global\nmaxconn 200\nstats socket 127.0.0.1:{admin_port} level admin");
         let text = format!("{global}\n{}\n", configuration(port, nodes));

@@ -93,7 +93,8 @@ fn use_cluster_classes(deployment: &Deployment) {
 
 /// The crate's plain connection does not reconnect, so the application does after an error.
 fn redis_crate(url: &str) -> Part {
-    let (client, mut kept) = (redis::Client::open(url).expect("an address"), None);
+    let client = redis::Client::open(url).expect("an address");
+    let mut kept = None;
     let keys = ["a", "b", "c"].map(|tag| format!("{{{tag}}}redis-crate"));
     let mut write = move |job: usize| -> redis::RedisResult<Vec<Option<usize>>> {
         let mut connection = kept.take().map_or_else(|| client.get_connection(), Ok)?;

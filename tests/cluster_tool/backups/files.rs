@@ -123,7 +123,8 @@ fn edit_manifest(directory: &Path, edit: impl FnOnce(&mut Json)) {
 #[test]
 fn a_manifest_that_does_not_match_its_snapshots_fails_verification() {
     let (_cluster, node, directory) = filled();
-    let (backup, manifest) = (text(directory.path()), directory.path().join("cluster.json"));
+    let backup = text(directory.path());
+    let manifest = directory.path().join("cluster.json");
     done(&["backup", &node, backup]);
     let intact = fs::read(&manifest).expect("a manifest");
     let edits: [fn(&mut Json); 4] = [
@@ -199,7 +200,8 @@ fn an_old_backup_of_moving_slots_keeps_moved_keys_and_drops_outdated_copies() {
     let key = owner.client().run("RANDOMKEY").text();
     let mut client = target.client();
     assert!(client.run("ASKING").is_ok() && client.call(&["SET", &key, "outdated"]).is_ok());
-    let (backup, fresh) = (old_backup(&cluster), TestCluster::start(1));
+    let backup = old_backup(&cluster);
+    let fresh = TestCluster::start(1);
     let node = fresh.addresses().remove(0);
     let restore = ["restore", &node, text(backup.path()), "--resume", "--stray-keys"];
     let unsure = run(&restore[..3]);
@@ -214,7 +216,8 @@ fn an_old_backup_of_moving_slots_keeps_moved_keys_and_drops_outdated_copies() {
 #[test]
 fn slots_that_a_backup_lacks_are_reported() {
     let cluster = TestCluster::start(2);
-    let (directory, node) = (old_backup(&cluster), cluster.addresses().remove(0));
+    let directory = old_backup(&cluster);
+    let node = cluster.addresses().remove(0);
     let backup = text(directory.path());
     assert!(!done(&["verify-backup", backup]).contains("WARNING"));
     edit_manifest(directory.path(), |it| {

@@ -80,7 +80,8 @@ fn a_backup_has_the_keys_on_both_sides_of_an_open_slot() {
             assert_eq!(client.run("HSETEX {b}hash PXAT 9000000000000 FIELDS 1 f v").int(), 1);
         }
         // A MIGRATE that timed out leaves a copy that clients do not see.
-        let (key, mut asking) = (source.client().run("RANDOMKEY").text(), target.client());
+        let key = source.client().run("RANDOMKEY").text();
+        let mut asking = target.client();
         assert!(asking.run("ASKING").is_ok() && asking.call(&["SET", &key, "outdated"]).is_ok());
 
         let node = restored(backup_of(target).path());

@@ -34,10 +34,13 @@ fn a_backup_during_a_disturbance_holds_a_state_of_each_key_from_that_time() {
     let scratch = TestCluster::start(1).nodes.remove(0);
     for (kind, seed) in cases() {
         println!("{kind:?}, seed {seed}");
-        let (mut shards, mut rng) = (Shards::start(kind), Rng::from_seed(seed));
-        let (writers, entry) = (Writers::start(seed, &shards.ports(), "key", 240), shards.entry());
+        let mut shards = Shards::start(kind);
+        let mut rng = Rng::from_seed(seed);
+        let writers = Writers::start(seed, &shards.ports(), "key", 240);
+        let entry = shards.entry();
         let take_backup = |prepare: &mut dyn FnMut(&[&str]) -> bool| {
-            let (directory, start) = (tempfile::tempdir().expect("a directory"), writers.now());
+            let directory = tempfile::tempdir().expect("a directory");
+            let start = writers.now();
             let command = ["backup", &entry, text(directory.path())];
             if prepare(&command) {
                 done(&command);
@@ -81,15 +84,19 @@ fn a_restore_during_a_disturbance_writes_exactly_the_keys_of_the_backup() {
     const FILLER: usize = 4000;
     for (kind, seed) in cases() {
         println!("{kind:?}, seed {seed}");
-        let (mut shards, mut rng) = (Shards::start(kind), Rng::from_seed(seed));
-        let (source, entry) = (TestCluster::start(1).nodes.remove(0), shards.entry());
+        let mut shards = Shards::start(kind);
+        let mut rng = Rng::from_seed(seed);
+        let source = TestCluster::start(1).nodes.remove(0);
+        let entry = shards.entry();
         let bystanders = Writers::start(seed, &shards.ports(), "live", 120);
-        let (mut restored, mut duration) = (0, Duration::ZERO);
+        let mut restored = 0;
+        let mut duration = Duration::ZERO;
         for (round, event) in EVENTS.into_iter().enumerate() {
             ok(&source, "FLUSHALL");
             let saved = Writers::start(seed, &[source.port()], &format!("{round}:"), 240).stop();
             fill(&source, &format!("filler{round}:"), FILLER, "value");
-            let (backup, started) = (backup_of(&source), Instant::now());
+            let backup = backup_of(&source);
+            let started = Instant::now();
             let resume = ["restore", &entry, text(backup.path()), "--resume"];
             let mut restore = Background::start(&resume[..3]);
             if let Some(disturbance) = event {

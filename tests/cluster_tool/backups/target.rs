@@ -58,7 +58,8 @@ fn a_restore_does_not_repeat_writes_that_survived_a_failover() {
                 && primary.run("CLIENT LIST TYPE normal").text().contains("cmd=info")
         });
         let keys = primary.run("KEYS *").items();
-        let (deleted, changed) = (keys[0].text(), keys[1].text());
+        let deleted = keys[0].text();
+        let changed = keys[1].text();
         assert_eq!(primary.call(&["DEL", &deleted]).int(), 1);
         assert!(primary.call(&["SET", &changed, "changed"]).is_ok());
         shards.promote_replica("CLUSTER FAILOVER", |_| {});
@@ -72,7 +73,8 @@ fn a_restore_does_not_repeat_writes_that_survived_a_failover() {
 
 #[test]
 fn a_restore_continues_when_nodes_close_its_connections() {
-    let (backup, cluster) = (backup("value"), TestCluster::start(2));
+    let backup = backup("value");
+    let cluster = TestCluster::start(2);
     let restore = stalled_restore(&backup, &cluster.nodes[1], &cluster.nodes[0]);
     cluster.nodes.iter().for_each(|node| ok(node, "CLIENT KILL TYPE normal"));
     ok(&cluster.nodes[1], "CLIENT UNPAUSE");
@@ -82,7 +84,8 @@ fn a_restore_continues_when_nodes_close_its_connections() {
 
 #[test]
 fn a_killed_restore_is_resumed_without_overwriting_a_changed_key() {
-    let (backup, cluster) = (backup("value"), TestCluster::start(2));
+    let backup = backup("value");
+    let cluster = TestCluster::start(2);
     drop(stalled_restore(&backup, &cluster.nodes[1], &cluster.nodes[0]));
     ok(&cluster.nodes[1], "CLIENT UNPAUSE");
     let resume = ["restore", &address(&cluster.nodes[0]), text(backup.path()), "--resume"];
@@ -129,13 +132,15 @@ fn a_restore_into_a_full_cluster_fails_and_counts_the_restored_keys() {
 #[test]
 fn a_large_key_is_complete_after_a_failover_that_loses_its_first_pieces() {
     const ELEMENTS: i64 = 40;
-    let (source, mut rng) = (TestCluster::start(1).nodes.remove(0), Rng::from_seed(1));
+    let source = TestCluster::start(1).nodes.remove(0);
+    let mut rng = Rng::from_seed(1);
     let mut element = vec![0; 100_000];
     for _ in 0..ELEMENTS {
         rng.fill(&mut element);
         source.client().call(&[&b"RPUSH"[..], b"{b}list", &element]);
     }
-    let (backup, mut shards) = (backup_of(&source), Shards::start(Redpoll));
+    let backup = backup_of(&source);
+    let mut shards = Shards::start(Redpoll);
     let mut old_primary = shards.primary(0).client();
     ok(shards.primary(0), "CONFIG SET proto-max-bulk-len 1mb");
     ok(shards.primary(0), "ACL SETUSER default -psync -sync");

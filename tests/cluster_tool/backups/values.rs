@@ -27,14 +27,16 @@ fn all_of(node: &TestServer) -> Contents {
 
 /// One key of each type above 1 MB, and strings on both sides of that limit.
 fn add_large_keys(node: &TestServer) {
-    let (mut client, mut rng) = (node.client(), Rng::from_seed(1));
+    let mut client = node.client();
+    let mut rng = Rng::from_seed(1);
     let mut add = |args: &str, length| {
         let mut command: Vec<Vec<u8>> = args.split(' ').map(Vec::from).collect();
         command.push(random_bytes(&mut rng, length));
         assert!(!client.call(&command).is_error(), "{args}");
     };
     for number in 1..=12 {
-        let (zadd, hset) = (format!("ZADD zset {number}"), format!("HSET hash f{number}"));
+        let zadd = format!("ZADD zset {number}");
+        let hset = format!("HSET hash f{number}");
         let xadd = format!("XADD stream {number}-1 field");
         ["RPUSH list", "SADD set", &zadd, &hset, &xadd].iter().for_each(|it| add(it, 100_000));
     }
@@ -59,7 +61,8 @@ fn keys_of_every_type_above_the_size_limits_are_restored() {
         ok(&node, "CLUSTER ADDSLOTSRANGE 0 16383");
         support::wait_until_up(&[&node]);
         add_large_keys(&node);
-        let (expected, backup) = (all_of(&node), backup_of(&node));
+        let expected = all_of(&node);
+        let backup = backup_of(&node);
         ok(&node, "FLUSHALL");
         ok(&node, LIMITS);
         ok(&node, "RPUSH list kept");
@@ -76,11 +79,13 @@ fn keys_of_every_type_above_the_size_limits_are_restored() {
 
 #[test]
 fn a_large_key_that_does_not_fit_leaves_the_old_value_and_no_temporary_key() {
-    let (node, mut rng) = (one_node(Redpoll), Rng::from_seed(2));
+    let node = one_node(Redpoll);
+    let mut rng = Rng::from_seed(2);
     for _ in 0..60 {
         node.client().call(&[&b"RPUSH"[..], b"list", &random_bytes(&mut rng, 100_000)]);
     }
-    let (backup, full) = (backup_of(&node), one_node(Redpoll));
+    let backup = backup_of(&node);
+    let full = one_node(Redpoll);
     ok(&full, "SET list old");
     ok(&full, LIMITS);
     let info = full.client().run("INFO memory").text();
@@ -177,7 +182,8 @@ fn arrays_and_vector_sets_are_saved_and_skipped_only_on_request() {
         for command in ["SET plain 1", "ARSET array 0 a", "VADD vectors VALUES 2 1 2 element"] {
             ok(&source, command);
         }
-        let (backup, target) = (backup_of(&source), one_node(Redpoll));
+        let backup = backup_of(&source);
+        let target = one_node(Redpoll);
         assert!(done(&["verify-backup", text(backup.path())]).contains("3 keys in 1"));
         let restore = ["restore", &address(&target), text(backup.path()), "--skip-unsupported"];
         let refused = run(&restore[..3]);

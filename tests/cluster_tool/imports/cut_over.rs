@@ -17,7 +17,8 @@ const LOGIN: [&str; 4] = ["--from-user", "mover", "--from-pass", "pw"];
 
 /// Increments a counter until the source refuses, or `stop` is set. Returns the last value.
 fn count(source: &TestServer, stop: &AtomicBool) -> i64 {
-    let (mut client, mut last) = (source.client(), 0);
+    let mut client = source.client();
+    let mut last = 0;
     while !stop.load(Ordering::SeqCst) {
         match client.run("INCR counter") {
             Value::Int(value) => last = value,
@@ -38,7 +39,8 @@ fn wait_for_first_write(source: &TestServer) {
 fn paused_writes_fail_and_acknowledged_writes_arrive() {
     for (kind, mode) in [(source_kind(), "--as-replica"), (Kind::Redpoll, "--live")] {
         let source = TestServer::start_kind(kind, &["--repl-diskless-sync-delay", "0"]);
-        let (cluster, stop) = (TestCluster::start(2), AtomicBool::new(false));
+        let cluster = TestCluster::start(2);
+        let stop = AtomicBool::new(false);
         std::thread::scope(|scope| {
             let _end = StopOnDrop(&stop);
             let writer = scope.spawn(|| count(&source, &stop));
@@ -98,11 +100,13 @@ fn a_source_that_cannot_be_paused_is_followed_until_it_is_quiet() {
 /// source is therefore busy whenever a client looks, however long any process stalls.
 fn ever_busy(source: &TestServer) -> String {
     let listener = TcpListener::bind(("127.0.0.1", free_port())).expect("a free port");
-    let (proxy, source) = (listener.local_addr().expect("an address"), source.address());
+    let proxy = listener.local_addr().expect("an address");
+    let source = source.address();
     let forward = move |mut client: TcpStream| -> io::Result<()> {
         let mut writer = Client::try_connect_to(source)?;
         let mut server = TcpStream::connect(source)?;
-        let (mut replies, mut to_client) = (server.try_clone()?, client.try_clone()?);
+        let mut replies = server.try_clone()?;
+        let mut to_client = client.try_clone()?;
         std::thread::spawn(move || io::copy(&mut replies, &mut to_client));
         let mut request = [0; 4096];
         while let count @ 1.. = client.read(&mut request)? {
@@ -130,7 +134,8 @@ fn without_a_cut_over_a_busy_source_gets_a_warning_and_no_ok() {
         if let Some(replica) = &replica {
             run_all(replica, &["CONFIG SET masterauth wrong", "CLIENT KILL TYPE master"]);
         }
-        let (target, proxy) = (address(&cluster.nodes[0]), ever_busy(&source));
+        let target = address(&cluster.nodes[0]);
+        let proxy = ever_busy(&source);
         let mut import =
             Import::spawn(&mut command(&["import", &target, "--from", &proxy, "--live"]));
         import.wait_for("in step", 1);
@@ -164,7 +169,8 @@ fn the_source_accepts_writes_again_after_a_failure_or_a_kill_during_the_pause() 
 #[test]
 fn a_source_that_cannot_be_paused_has_to_be_quiet_for_three_seconds() {
     let (source, cluster) = setup(&["SET a 1", "ACL SETUSER mover on >pw ~* &* +@all -@admin"]);
-    let (options, started) = ([&LOGIN[..], &["--cut-over"]].concat(), Instant::now());
+    let options = [&LOGIN[..], &["--cut-over"]].concat();
+    let started = Instant::now();
     let output = Import::start(&cluster.nodes[0], &source, &options).ends_with(0);
     assert!(started.elapsed() >= Duration::from_secs(3) && !output.contains("Closing"), "{output}");
 }

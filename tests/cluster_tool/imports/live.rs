@@ -48,7 +48,8 @@ fn a_write_that_races_with_a_copy_is_not_overwritten() {
     let (source, cluster) = setup(&[]);
     let import = Import::live(&cluster.nodes[0], &source, &[]);
     let rewrite = "for i = 1, 400 do redis.call('SET', '{b}' .. i, ARGV[1]) end";
-    let (mut there, mut here) = (source.client(), cluster.nodes[0].client());
+    let mut there = source.client();
+    let mut here = cluster.nodes[0].client();
     there.call(&["EVAL", rewrite, "0", "0"]);
     arrives(&cluster, "{b}400", Some("0"));
     for number in 1..=400 {

@@ -90,7 +90,8 @@ fn moves_in_as_documented(kind: Kind) {
     if !kind.is_installed() {
         return;
     }
-    let (source, cluster) = (TestCluster::of(&[kind; 3]), TestCluster::start(2));
+    let source = TestCluster::of(&[kind; 3]);
+    let cluster = TestCluster::start(2);
     for node in &source.nodes {
         assert!(!node.client().call(&["FUNCTION", "LOAD", LIBRARY]).is_error());
     }
@@ -194,7 +195,8 @@ fn an_import_as_replica_does_not_block_slot_migrations_of_valkey() {
     if !Valkey91.is_installed() {
         return;
     }
-    let (source, cluster) = (TestCluster::of(&[Valkey91]), TestCluster::start(1));
+    let source = TestCluster::of(&[Valkey91]);
+    let cluster = TestCluster::start(1);
     let import = Import::live(&cluster.nodes[0], &source.nodes[0], &["--as-replica"]);
     run_all(&source.nodes[0], &["SET key 1", "CLUSTER SETSLOT 0 STABLE TIMEOUT 5000"]);
     assert!(import.interrupt(0).contains("[OK] 1 keys"));

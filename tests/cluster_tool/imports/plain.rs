@@ -35,7 +35,8 @@ fn a_url_gives_login_and_database_and_its_password_is_never_printed() {
         "ACL SETUSER mover on >ses@me ~* &* +@all",
         "ACL SETUSER default off",
     ]);
-    let (node, from) = (address(&cluster.nodes[0]), address(&source));
+    let node = address(&cluster.nodes[0]);
+    let from = address(&source);
     for url in [format!("redis://mover:sesame@{from}/3"), format!("redis://mover:sesame@{from}/x")]
     {
         let refused = run(&["import", &node, "--from", &url, "--json"]);
@@ -147,7 +148,8 @@ fn a_user_without_scripting_replaces_and_deletes_keys() {
 fn an_empty_database_empties_the_cluster_only_after_a_question() {
     let (source, cluster) = setup(&["SET a 1"]);
     ask(&cluster, "SET mine 1");
-    let (node, from) = (address(&cluster.nodes[0]), address(&source));
+    let node = address(&cluster.nodes[0]);
+    let from = address(&source);
     let import = ["import", &node, "--from", &from, "--db", "5", "--replace", "--delete-extra"];
     assert_eq!(run(&import).code, 4);
     assert_eq!(ask(&cluster, "EXISTS mine").int(), 1);
@@ -159,7 +161,8 @@ fn keys_outside_the_slots_of_their_node_are_reported() {
     if !support::Kind::Redis.is_installed() {
         return;
     }
-    let (source, cluster) = (TestCluster::of(&[source_kind(); 2]), TestCluster::start(1));
+    let source = TestCluster::of(&[source_kind(); 2]);
+    let cluster = TestCluster::start(1);
     // The key "b" is in slot 3300, which the first node owns.
     let [owner, other] = &source.nodes[..] else { panic!("two nodes") };
     let importing = format!("CLUSTER SETSLOT 3300 IMPORTING {}", owner.id());

@@ -51,8 +51,10 @@ fn compare(start: Start, oracle: Oracle, commands: &[Vec<Vec<u8>>]) -> Vec<Strin
     for protocol in ["2", "3"] {
         // Random state and library settings persist, so each protocol gets new servers.
         let Some(pair) = start(oracle) else { return found };
-        let ([_, endpoint], mut filter) = (pair.endpoints(), Filter::of(&pair, false));
-        let (mut reference, mut subject) = (pair.reference.client(), endpoint.client());
+        let [_, endpoint] = pair.endpoints();
+        let mut filter = Filter::of(&pair, false);
+        let mut reference = pair.reference.client();
+        let mut subject = endpoint.client();
         reference.call(&["HELLO", protocol]);
         subject.call(&["HELLO", protocol]);
         for args in commands.iter().filter(|args| filter.as_mut().is_none_or(|it| it.offers(args)))

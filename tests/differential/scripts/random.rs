@@ -52,7 +52,8 @@ fn random_scripts_have_equal_replies() {
     let seed = std::env::var("REDPOLL_DIFF_SEED").map_or(1, |seed| seed.parse().expect("a number"));
     let mut rng = Rng::from_seed(seed);
     let command = |number: usize| {
-        let (protocol, value) = (2 + rng.index(2), expression(&mut rng, 1 + number % DEPTH_MAX));
+        let protocol = 2 + rng.index(2);
+        let value = expression(&mut rng, 1 + number % DEPTH_MAX);
         let script = format!("redis.setresp({protocol}) return {value}");
         let args = ["EVAL", &script, "2", "string", "hash"].into_iter();
         args.chain(std::iter::repeat_n("5", rng.index(20))).map(Vec::from).collect()

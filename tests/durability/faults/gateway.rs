@@ -44,10 +44,12 @@ impl Pipelines {
 
     /// Runs `work` while the clients use the lists.
     pub fn during<R>(&self, gateways: &[SocketAddr], work: impl FnOnce() -> R) -> R {
-        let (stop, mut rng) = (AtomicBool::new(false), Rng::with_seed(self.seed));
+        let stop = AtomicBool::new(false);
+        let mut rng = Rng::with_seed(self.seed);
         thread::scope(|scope| {
             for _ in 0..CLIENTS {
-                let (stop, rng) = (&stop, rng.fork());
+                let stop = &stop;
+                let rng = rng.fork();
                 scope.spawn(move || self.run_client(gateways, rng, stop));
             }
             let _ending = StopOnDrop(&stop);
@@ -69,9 +71,12 @@ impl Pipelines {
     /// Runs a pipeline on up to three slots. Returns whether every request got a reply.
     fn exchange(&self, client: &mut Client, connection: u64, rng: &mut Rng) -> bool {
         let tags = [(); 3].map(|()| rng.usize(..TAGS));
-        let (mut bytes, mut sent) = (Vec::new(), Vec::new());
+        let mut bytes = Vec::new();
+        let mut sent = Vec::new();
         for _ in 0..rng.usize(1..=16) {
-            let (tag, id, is_write) = (tags[rng.usize(..3)], self.tick(), rng.u8(..3) > 0);
+            let tag = tags[rng.usize(..3)];
+            let id = self.tick();
+            let is_write = rng.u8(..3) > 0;
             bytes.extend(match is_write {
                 true => encode(&["RPUSH", &self.key(tag), &id.to_string()]),
                 false => encode(&["LINDEX", &self.key(tag), "-1"]),
@@ -144,8 +149,10 @@ fn element(value: &Value) -> u64 {
 #[test]
 fn clients_notice_lost_lists_and_unexpected_replies() {
     let server = support::TestServer::start(&[]);
-    let (mut router, mut client) = (Router::new(&[server.address()]), server.client());
-    let (pipelines, mut rng) = (Pipelines::new(1), Rng::with_seed(1));
+    let mut router = Router::new(&[server.address()]);
+    let mut client = server.client();
+    let pipelines = Pipelines::new(1);
+    let mut rng = Rng::with_seed(1);
     assert!((0..5).all(|_| pipelines.exchange(&mut client, 0, &mut rng)));
     assert_eq!(pipelines.verify(&mut router), [""; 0]);
     client.run("FLUSHALL");

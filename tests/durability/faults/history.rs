@@ -30,7 +30,8 @@ pub struct Request {
 
 /// The violations among `requests`. Each connection's requests must be in the order sent.
 pub fn check(requests: &[Request], list: &[u64]) -> Vec<String> {
-    let (mut found, mut positions) = (Vec::new(), BTreeMap::new());
+    let mut found = Vec::new();
+    let mut positions = BTreeMap::new();
     for (position, id) in (1..).zip(list) {
         if positions.insert(*id, position).is_some() {
             found.push(format!("repeated: {id}"));
@@ -72,7 +73,9 @@ fn checker_reports_each_kind_of_violation() {
     use Outcome::{Appended, NotRun, Saw, Unknown};
     // Each pair is the `connection` and `ended` of the first request (ID 1). The second request (ID
     // 3) is always on connection 0.
-    let (pipelined, earlier, concurrent) = ((0, 4), (1, 2), (1, 4));
+    let pipelined = (0, 4);
+    let earlier = (1, 2);
+    let concurrent = (1, 4);
     for ((connection, ended), outcomes, list, expected) in [
         (pipelined, [Appended(1), Saw(Some(1))], &[1][..], ""),
         (concurrent, [Appended(1), Saw(None)], &[1], ""),

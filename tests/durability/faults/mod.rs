@@ -108,7 +108,8 @@ fn repeat(site: &Site, mut run: impl FnMut() -> Result<String, String>) {
 /// Moves the slots of some tags from shard to shard while the faults happen. Returns whether the
 /// tool was never interrupted.
 fn reshard(site: &mut Site, plan: &Plan, protocol: &str, tags: &[usize], to: &[usize]) -> bool {
-    let (mut client, addresses) = (site.nodes[0].server.client(), site.addresses());
+    let mut client = site.nodes[0].server.client();
+    let addresses = site.addresses();
     let mut slot = |number: &usize| client.call(&["CLUSTER", "KEYSLOT", &tag(*number)]).int();
     let slots: Vec<String> = tags.iter().map(|number| slot(number).to_string()).collect();
     // Small steps make the moves last, so that the faults meet every stage of one.
@@ -225,11 +226,16 @@ fn no_acknowledged_write_is_lost_under_random_faults() {
         return;
     }
     let lasts = Duration::from_secs(variable("REDPOLL_FAULT_SECONDS", 30));
-    let (begun, mut site) = (Instant::now(), Site::start());
-    let (mut verifiers, mut kinds) = (VecDeque::new(), BTreeMap::<String, u64>::new());
-    let (mut writes, mut reads, mut forwarded) = (0, 0, BTreeMap::new());
+    let begun = Instant::now();
+    let mut site = Site::start();
+    let mut verifiers = VecDeque::new();
+    let mut kinds = BTreeMap::<String, u64>::new();
+    let mut writes = 0;
+    let mut reads = 0;
+    let mut forwarded = BTreeMap::new();
     for seed in variable("REDPOLL_ROUNDS_SEED", 1).. {
-        let (name, shards) = (format!("seed {seed}"), site.shards());
+        let name = format!("seed {seed}");
+        let shards = site.shards();
         let plan = Plan::draw(seed, &shards);
         let hosts: Vec<usize> = site.nodes.iter().map(|node| node.host + 1).collect();
         println!("{:.0?} {name}, hosts {hosts:?}, shards {shards:?}, {plan:?}", begun.elapsed());

@@ -42,10 +42,9 @@ pub fn tool(line: &str) -> Result<String, String> {
     let args = [TOOL_SECONDS, &binary, "cluster"].into_iter().chain(line.split(' '));
     let begun = Instant::now();
     let (is_done, output) = run_to_end("timeout", &args.collect::<Vec<_>>());
-    let (command, last) = (
-        line.split(' ').next(),
-        output.lines().find(|it| it.starts_with("[ERR") || it.starts_with("redpoll cluster:")),
-    );
+    let command = line.split(' ').next();
+    let last =
+        output.lines().find(|it| it.starts_with("[ERR") || it.starts_with("redpoll cluster:"));
     if !is_done {
         println!("  {command:?} failed after {:.0?}: {last:?}", begun.elapsed());
     }
@@ -178,7 +177,8 @@ impl Site {
             let get = |name: &str| fields.get(name).map_or("", String::as_str);
             let is_primary = get("role") == "master";
             let listed = get("shard_members").split(',').count();
-            let (replicas, known) = ((listed - 1).to_string(), self.nodes.len().to_string());
+            let replicas = (listed - 1).to_string();
+            let known = self.nodes.len().to_string();
             let expected = [
                 ("shard_whole", "1"),
                 ("shard_promise", "kept"),

@@ -65,7 +65,8 @@ fn replica_of_valkey_applies_a_far_field_expiry_time() {
 fn stream_counters_stop_at_their_maximum() {
     let (mut primary, replica) = (redpoll(&["--appendonly", "yes"]), redpoll(&[]));
     replicate(&replica, &primary);
-    let (max, last) = (i64::MAX, u64::MAX);
+    let max = i64::MAX;
+    let last = u64::MAX;
     let lines = format!(
         "XADD s 1-0 a b
         XSETID s 1-0 ENTRIESADDED {max}

@@ -145,7 +145,8 @@ fn edge_cases_are_answered_as_by_redis_8_8() {
 #[test]
 fn random_commands_are_answered_as_by_redis_8_8_and_replicated() {
     let Some(peer) = start(Kind::Redis88, &[]) else { return };
-    let (server, replica) = (redpoll(&[]), redpoll(&[]));
+    let server = redpoll(&[]);
+    let replica = redpoll(&[]);
     replicate(&replica, &server);
     let seeds =
         std::env::var("REDPOLL_STREAM_SEEDS").map_or(20, |count| count.parse().expect("a count"));

@@ -160,7 +160,8 @@ fn from_log(node: &Node, kind: Kind, loaders: &mut Loaders) {
     };
     eventually("no rewrite is under way", is_quiet);
     let what = format!("{} and {kind:?} with its append-only files", name(&node.server));
-    let (mut last, directory) = (Vec::new(), "appendonlydir");
+    let mut last = Vec::new();
+    let directory = "appendonlydir";
     // A recent write may not be in the file yet.
     let same = until(CONVERGENCE_TIMEOUT, || {
         let loader = loaders.empty(kind);

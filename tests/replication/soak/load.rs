@@ -165,7 +165,8 @@ impl Load {
         if template.starts_with("FLUSH") && rng.u32(..10) > 0 {
             template = "INCR n{k}";
         }
-        let (key, number) = (rng.u32(..4).to_string(), rng.u32(..300).to_string());
+        let key = rng.u32(..4).to_string();
+        let number = rng.u32(..300).to_string();
         let member = ["a", "b", "c", "d", "e"][rng.usize(..5)];
         let line = template.replace("{k}", &key).replace("{m}", member).replace("{n}", &number);
         let moment = soon(rng);
@@ -186,7 +187,8 @@ fn restored(client: &mut Client, rng: &mut Rng) -> io::Result<Option<Vec<u8>>> {
     let kind = DUMPED[rng.usize(..DUMPED.len())];
     let [from, to] = [(); 2].map(|()| format!("{kind}{}", rng.u32(..5)));
     let Value::Bulk(payload) = client.try_call(&["DUMP", &from])? else { return Ok(None) };
-    let (moment, ahead) = (soon(rng).to_string(), rng.u32(..60).to_string());
+    let moment = soon(rng).to_string();
+    let ahead = rng.u32(..60).to_string();
     let mut args: Vec<&[u8]> = vec![b"RESTORE", to.as_bytes()];
     match rng.u32(..4) {
         0 => args.extend([moment.as_bytes(), &payload, b"ABSTTL"]),

@@ -75,7 +75,8 @@ fn padding(rng: &mut Rng) -> Option<usize> {
 
 /// The body of a script or function that calls `function` and returns the results.
 pub fn in_script(rng: &mut Rng, function: &str) -> String {
-    let (mut body, mut names) = (String::new(), Vec::new());
+    let mut body = String::new();
+    let mut names = Vec::new();
     for (index, value) in arguments(rng, true).iter().enumerate() {
         body += &format!("local a{index} = {value}\n");
         names.push(format!("a{index}"));

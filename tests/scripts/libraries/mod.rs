@@ -98,7 +98,9 @@ fn with_large_stack(test: fn()) {
 
 /// Calls every function in every form once. Returns the numbers of calls and of successes.
 fn round(client: &mut Client, functions: &[(Form, Vec<String>)], seed: u64) -> (usize, usize) {
-    let (rng, mut calls, mut successes) = (&mut Rng::with_seed(seed), 0, 0);
+    let rng = &mut Rng::with_seed(seed);
+    let mut calls = 0;
+    let mut successes = 0;
     for (form, names) in functions {
         for name in names {
             let body = match form {
@@ -128,10 +130,13 @@ fn node_answers_every_library_function_with_random_arguments() {
         let functions = forms.map(|form| (form, functions(&mut client, form)));
         let first = variable("REDPOLL_LUA_SEED").unwrap_or(1);
         let duration = variable("REDPOLL_LUA_SECONDS").map(Duration::from_secs);
-        let (began, mut calls, mut successes) = (Instant::now(), 0, 0);
+        let began = Instant::now();
+        let mut calls = 0;
+        let mut successes = 0;
         for seed in first.. {
             let counts = round(&mut client, &functions, seed);
-            (calls, successes) = (calls + counts.0, successes + counts.1);
+            calls += counts.0;
+            successes += counts.1;
             let peak = peak_bytes(&server);
             assert!(peak < 400 << 20, "the node took {peak} bytes, seed {seed}");
             if duration.map_or(seed == first + 7, |duration| began.elapsed() >= duration) {
@@ -251,7 +256,8 @@ fn table_stays_consistent_when_its_growth_is_refused() {
 
 /// The name of every command and subcommand, split into arguments, with its minimum arity.
 fn commands(client: &mut Client) -> Vec<(Vec<String>, usize)> {
-    let (mut entries, mut found) = (client.run("COMMAND").items(), Vec::new());
+    let mut entries = client.run("COMMAND").items();
+    let mut found = Vec::new();
     while let Some(entry) = entries.pop() {
         let fields = entry.items();
         let name = fields[0].text().split('|').map(str::to_owned).collect();
@@ -264,7 +270,8 @@ fn commands(client: &mut Client) -> Vec<(Vec<String>, usize)> {
 #[test]
 fn commands_with_too_few_arguments_are_answered_in_scripts() {
     let server = TestServer::start(&[]);
-    let (mut admin, mut limited) = (server.client(), server.client());
+    let mut admin = server.client();
+    let mut limited = server.client();
     assert!(admin.run("ACL SETUSER app on nopass +@all ~app:* &app:*").is_ok());
     assert!(limited.run("AUTH app any").is_ok());
     let commands = commands(&mut admin);

@@ -113,21 +113,25 @@ fn planned_changes_only_delay_clients() {
     let ports = operator.ports();
     let commands = AtomicU64::new(0);
     // The operator ends the run, after every kind of change.
-    let (timed, run) = (Run::new(operator.port()), Run::new(operator.port()).without_deadline());
+    let timed = Run::new(operator.port());
+    let run = Run::new(operator.port()).without_deadline();
     let mut router = Router::new(&run, ACTORS, &commands);
     for tag in TAGS {
         let balances = (0..ACCOUNTS).map(|index| format!("SET {} {BALANCE}", account(tag, index)));
         let tokens = (0..TOKENS).map(|token| format!("RPUSH {tag}:a {token}"));
         router.run(&transaction(balances.chain(tokens)));
     }
-    let (is_held, wanted) = (AtomicBool::new(false), variable("REDPOLL_STRESS_COMMANDS", 0));
+    let is_held = AtomicBool::new(false);
+    let wanted = variable("REDPOLL_STRESS_COMMANDS", 0);
     std::thread::scope(|scope| {
-        let (run, commands, is_held) = (&run, &commands, &is_held);
+        let run = &run;
+        let commands = &commands;
+        let is_held = &is_held;
         let _ending = StopOnDrop(&run.done);
         for actor in 0..ACTORS {
             scope.spawn(move || {
-                let (_ending, mut router) =
-                    (StopOnDrop(&run.done), Router::new(run, actor, commands));
+                let _ending = StopOnDrop(&run.done);
+                let mut router = Router::new(run, actor, commands);
                 while run.is_running() {
                     act(&mut router, actor, is_held);
                 }
@@ -136,7 +140,8 @@ fn planned_changes_only_delay_clients() {
         // Clients with an outdated slot map ask the wrong nodes.
         for &port in &ports {
             scope.spawn(move || {
-                let (_ending, mut router) = (StopOnDrop(&run.done), Router::new(run, 0, commands));
+                let _ending = StopOnDrop(&run.done);
+                let mut router = Router::new(run, 0, commands);
                 while run.is_running() {
                     router.client.node.set_port(port);
                     router.attempt(&[format!("GET {}", account(TAGS[0], 0))]);

@@ -111,7 +111,8 @@ impl Operator {
     }
 
     fn fail_over(&mut self, rng: &mut Rng) {
-        let (shard, next) = (&mut self.shards[0], rng.usize(1..MEMBERS));
+        let shard = &mut self.shards[0];
+        let next = rng.usize(1..MEMBERS);
         expect_ok(&shard[MEMBERS - next], &format!("CLIENT PAUSE {} WRITE", rng.u8(..)));
         // A manual failover times out if the machine stalls.
         eventually("the replica takes over", || {
@@ -136,7 +137,9 @@ impl Operator {
 
     fn migrate_key_by_key(&mut self, rng: &mut Rng) {
         let [source, target] = [0, 1].map(|index| &self.shards[index][0]);
-        let (from, to, port) = (source.id(), target.id(), target.port());
+        let from = source.id();
+        let to = target.id();
+        let port = target.port();
         let set = |node: &TestServer, slot, state: &str| {
             let line = format!("CLUSTER SETSLOT {slot} {state}");
             eventually(&line, || node.client().run(&line).is_ok());

@@ -68,7 +68,8 @@ pub fn all(client: &mut Client) -> Vec<Grammar> {
     let docs = client.run("COMMAND DOCS");
     let mut found = Vec::new();
     for pair in docs.items().chunks(2) {
-        let (name, doc) = (pair[0].text(), &pair[1]);
+        let name = pair[0].text();
+        let doc = &pair[1];
         match doc.field("subcommands") {
             None => found.push(grammar(name, doc)),
             Some(subcommands) => {
@@ -186,7 +187,8 @@ impl Choice<'_> {
 
     fn emit_once(&mut self, arg: &Arg, out: &mut Vec<Vec<u8>>) {
         if !matches!(arg.kind, Kind::PureToken | Kind::OneOf | Kind::Block) {
-            let (name, token) = (arg.name.clone(), arg.token.clone());
+            let name = arg.name.clone();
+            let token = arg.token.clone();
             self.parameters.push(Parameter { index: out.len(), kind: arg.kind, name, token });
         }
         let rng = &mut *self.rng;

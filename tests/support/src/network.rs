@@ -82,7 +82,8 @@ impl Machine {
             fs::read_link(&path).is_ok_and(|its| its != own)
         });
         let namespace = File::open(&path).expect("just seen");
-        let (far, near) = (format!("far{number}"), format!("near{number}"));
+        let far = format!("far{number}");
+        let near = format!("near{number}");
         shell(&format!(
             "ip link add {near} type veth peer name {far} netns {pid}\n\
              ip address add 10.9.{number}.1/24 dev {near}\nip link set {near} up"

@@ -44,7 +44,8 @@ pub fn free_port() -> u16 {
 /// accept a client's connection and then reset it.
 pub(crate) fn is_unused(port: u16) -> bool {
     [port, port + BUS].into_iter().all(|port| {
-        let (family, kind) = (AddressFamily::INET, SocketType::STREAM);
+        let family = AddressFamily::INET;
+        let kind = SocketType::STREAM;
         let socket = net::socket_with(family, kind, SocketFlags::CLOEXEC, None).expect("a socket");
         net::sockopt::set_socket_reuseaddr(&socket, true).expect("a socket option");
         net::bind(&socket, &SocketAddrV4::new(Ipv4Addr::LOCALHOST, port)).is_ok()
@@ -62,7 +63,8 @@ mod tests {
 
     #[test]
     fn probe_accepts_no_connection_while_other_threads_start_processes() {
-        let (port, stop) = (free_port(), AtomicBool::new(false));
+        let port = free_port();
+        let stop = AtomicBool::new(false);
         std::thread::scope(|scope| {
             let _end = StopOnDrop(&stop);
             scope.spawn(|| {

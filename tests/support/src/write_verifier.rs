@@ -67,7 +67,8 @@ impl WriteVerifier {
         std::thread::scope(|scope| {
             let writers: Vec<_> = (0..writers)
                 .map(|db| {
-                    let (mut rng, answers) = (rng.fork(), &answers);
+                    let mut rng = rng.fork();
+                    let answers = &answers;
                     scope.spawn(move || self.write(port, db, &mut rng, answers))
                 })
                 .collect();
@@ -136,7 +137,8 @@ impl WriteVerifier {
         if last.is_empty() {
             return Ok(());
         }
-        let (count, more) = (answered.len(), more.len());
+        let count = answered.len();
+        let more = more.len();
         Err(format!("db {db}, {count} answered: {first:#?}\nand {more} more: {last:#?}"))
     }
 }

@@ -105,7 +105,8 @@ fn restarts_into_tls_keep_the_bus_ports() {
 #[test]
 fn link_survives_a_refused_replacement_but_not_a_stricter_setting() {
     let port = tls::free_port();
-    let (moving, plain) = (start(Redpoll, &format!("--tls-port {port}")), start(Redpoll, ""));
+    let moving = start(Redpoll, &format!("--tls-port {port}"));
+    let plain = start(Redpoll, "");
     meet(&moving, &plain);
     eventually("the nodes are linked", || moving.client().run("CLUSTER LINKS").items().len() == 2);
     ok(&moving, "CONFIG SET cluster-allow-mixed-tls yes tls-cluster yes");

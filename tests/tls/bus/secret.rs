@@ -87,10 +87,12 @@ fn secret_is_turned_on_rotated_and_turned_off_under_load() {
 #[test]
 fn replaced_link_delivers_its_queued_messages_first() {
     let directives = format!("--cluster-secret {FIRST} --cluster-secret-alternate {SECOND}");
-    let (sender, receiver) = (start(Redpoll, &directives), start(Redpoll, &directives));
+    let sender = start(Redpoll, &directives);
+    let receiver = start(Redpoll, &directives);
     meet(&sender, &receiver);
     eventually("the nodes are linked", || sender.client().run("CLUSTER LINKS").items().len() == 2);
-    let (mut publisher, mut subscriber) = (sender.client(), receiver.client());
+    let mut publisher = sender.client();
+    let mut subscriber = receiver.client();
     subscriber.run("SUBSCRIBE large");
     // Enough to fill the sockets, so that the link's own queue is in use when it is replaced.
     let messages: Vec<String> =
@@ -113,7 +115,8 @@ fn replaced_link_delivers_its_queued_messages_first() {
 #[test]
 fn open_links_do_not_outlive_a_stricter_setting_also_with_tls() {
     let with_tls = || start(Redpoll, &format!("--tls-cluster yes --tls-port {}", tls::free_port()));
-    let (strict, other) = (with_tls(), with_tls());
+    let strict = with_tls();
+    let other = with_tls();
     let links = || strict.client().run("CLUSTER LINKS").items().len();
     meet(&strict, &other);
     for secret in [FIRST, SECOND] {
@@ -128,7 +131,8 @@ fn open_links_do_not_outlive_a_stricter_setting_also_with_tls() {
 #[test]
 fn connections_without_a_proof_are_bounded_in_number_and_time() {
     let secret = format!("--cluster-secret {FIRST}");
-    let (node, friend) = (start(Redpoll, &secret), start(Redpoll, &secret));
+    let node = start(Redpoll, &secret);
+    let friend = start(Redpoll, &secret);
     let port = bus_port(&node);
     // The limit on unauthenticated connections is 128, plus one for each known node.
     let mut idle: Vec<Client> = (0..129).map(|_| Client::connect(port)).collect();

@@ -90,7 +90,8 @@ fn removed_ca_stays_trusted_while_several_nodes_need_it() {
     pki.issue("old-ca", "old-ca", CA, "");
     pki.issue("former", "old-ca", LEAF, "");
     pki.issue("node", "ca", LEAF, "");
-    let (own, both) = (pki.bundle("own.pem", "ca old-ca"), pki.bundle("both.pem", "ca old-ca"));
+    let own = pki.bundle("own.pem", "ca old-ca");
+    let both = pki.bundle("both.pem", "ca old-ca");
     let more = "--cluster-enabled yes --tls-cluster yes --cluster-node-timeout 60000 \
         --tls-auto-reload-interval 1 --tls-ca-cert-file";
     let nodes = [("node", &own), ("former", &both), ("former", &both)]
@@ -99,7 +100,8 @@ fn removed_ca_stays_trusted_while_several_nodes_need_it() {
     wait_for_links(&cluster, "cluster_links_tls", true);
     let [node, first, last] = &mut cluster.nodes[..] else { panic!("three nodes") };
     let loads = || node.log().matches("TLS certificates loaded").count();
-    let (before, pair) = (loads(), pki.path("node"));
+    let before = loads();
+    let pair = pki.path("node");
     let renew = format!("CONFIG SET tls-cert-file {pair}.crt tls-key-file {pair}.key");
     let stays_refused = || !support::until(std::time::Duration::from_secs(3), || loads() > before);
 

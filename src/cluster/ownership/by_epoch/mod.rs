@@ -72,7 +72,7 @@ impl ByEpoch {
         let mut lost = SlotSet::empty();
         let mut moved = SlotSet::empty();
         let mut losers = BTreeSet::new();
-        for slot in slots_to_examine(claims, &node.slots, &cx.table.not_claimed()) {
+        for slot in slots_to_examine(claims, &node.slots, cx.table.not_claimed()) {
             let owner_id = cx.table.owner_id(slot);
             if is_stale && owner_id.is_some() {
                 continue;
@@ -231,7 +231,7 @@ pub fn correct_stale_claim(cx: &mut Context, bus: &mut Bus, sender: NodeId, head
     if winner.is_me() && cx.persisted.has_pending_claim() {
         return;
     }
-    let mut slots = winner.slots.without(&cx.table.not_claimed());
+    let mut slots = winner.slots.without(cx.table.not_claimed());
     if winner.is_me() {
         slots = cx.without_given(slots);
     }

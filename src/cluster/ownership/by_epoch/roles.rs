@@ -35,7 +35,7 @@ pub fn slots_of_successor(
 ) -> Option<SlotSet> {
     let node = cx.table.get(old).filter(|node| node.is_voter())?;
     let was_its_replica = cx.table.get(new).is_some_and(|it| it.primary == Some(old));
-    let slots = || node.slots.intersection(&header.slots).without(&cx.table.not_claimed());
+    let slots = || node.slots.intersection(&header.slots).without(cx.table.not_claimed());
     (was_its_replica && header.config_epoch > node.config_epoch).then(slots)
 }
 

@@ -144,7 +144,7 @@ fn push_line(out: &mut String, table: &NodeTable, node: &Node) {
     if node.slot_count > 0 {
         // Omit slots that the node no longer claims. After a restart they would count as claimed
         // with its latest config epoch.
-        push_ranges(out, &ranges(&node.slots.without(&table.not_claimed())));
+        push_ranges(out, &ranges(&node.slots.without(table.not_claimed())));
     }
     if node.is_me() {
         push_open_slots(out, table);

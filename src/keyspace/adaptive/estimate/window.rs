@@ -59,8 +59,8 @@ impl Window {
         {
             self.before = [0, 1].map(|kind| self.before[kind] + counts[kind] / 2);
             self.misses = self.misses.map(|misses| misses / 2.0);
-            self.samples = self.samples / 2;
-            self.unseen = self.unseen / 2.0;
+            self.samples /= 2;
+            self.unseen /= 2.0;
         }
     }
 

@@ -171,7 +171,7 @@ fn compare_keys(
             }
             Sample::Detached => return pending("the replication link is down"),
             Sample::Unaligned => {
-                misses = misses + 1;
+                misses += 1;
                 attached_at = Instant::now();
                 return pending("the replica does not catch up, even while writes are paused");
             }

@@ -129,7 +129,7 @@ pub fn remove(pack: &mut Pack, at: usize, count: usize) -> usize {
     while removed < count {
         let Some((_, next)) = list.entry(end) else { break };
         end = next;
-        removed = removed + 1;
+        removed += 1;
     }
     splice(pack, at, (removed, end - at), &[]);
     removed

@@ -126,7 +126,7 @@ impl World {
             }
             if self.now.since(healed_at) > GIVES_UP_AFTER && given_up < 5 && self.give_up_lost() {
                 healed_at = self.now;
-                given_up = given_up + 1;
+                given_up += 1;
             }
             self.repair();
             if self.now.since(healed_at) > GIVES_UP_AFTER {

@@ -48,7 +48,9 @@ fn action(line: &str) -> Action<'_> {
 
 /// Splits a line at spaces, except inside quotes.
 fn split_args(line: &str) -> Vec<String> {
-    let (mut args, mut quoted, mut arg) = (Vec::new(), false, None::<String>);
+    let mut args = Vec::new();
+    let mut quoted = false;
+    let mut arg = None::<String>;
     for c in line.chars() {
         match c {
             '"' => {
