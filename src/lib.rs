@@ -45,6 +45,23 @@ pub mod protocols {
     pub use crate::shard::slots::{SlotState, SlotStatus};
 }
 
+/// What the fuzz targets use of the private modules.
+#[cfg(fuzzing)]
+pub mod fuzzing {
+    pub use crate::cluster::frame::{Body, Frame, TransferMessage, frame_len};
+    pub use crate::cluster::link::{LinkId, Opened};
+    pub use crate::server::{exercise_certificates, exercise_http};
+
+    pub mod sentinel {
+        pub use crate::sentinel::{Environment, Info, Machine, conf};
+    }
+
+    pub mod shard {
+        pub use crate::shard::slots::SlotEntry;
+        pub use crate::shard::*;
+    }
+}
+
 #[cfg(test)]
 #[global_allocator]
 static ALLOCATOR: base::checked::CheckedAllocator = base::checked::CheckedAllocator;

@@ -40,4 +40,6 @@ mod timing;
 pub use context::Environment;
 pub use event::Level;
 pub use exchange::{Action, ConnectionId, Input, Request, RequesterId};
+#[cfg(fuzzing)]
+pub use info::Info;
 pub use machine::Machine;

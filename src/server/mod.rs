@@ -24,6 +24,9 @@ mod sentinel;
 mod snapshot;
 mod workers;
 
+#[cfg(fuzzing)]
+pub use self::{http::exercise::exercise_http, net::tls::exercise::exercise_certificates};
+
 pub use boot::{Mode, run};
 pub(crate) use files::data_file::{Durable, Replacement};
 pub use http::{ConsoleAccess, set_console_collector};

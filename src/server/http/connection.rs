@@ -84,7 +84,8 @@ pub(super) async fn accept_all(listener: Listener, routes: Rc<Routes>) -> io::Re
         // Probes cannot present a client certificate, so they may use plain text.
         AcceptPolicy::new(&settings, config, true)
     };
-    let (mut open, mut errors) = (Vec::<Open>::new(), AcceptErrors::default());
+    let mut open = Vec::<Open>::new();
+    let mut errors = AcceptErrors::default();
     loop {
         let (stream, peer) = match handshakes.accept(policy).await {
             Ok(accepted) => accepted,
@@ -115,7 +116,9 @@ async fn serve(stream: Stream, peer: Address, routes: Rc<Routes>, activity: Rc<A
     }
     let limit = Duration::from_millis(routes.server.settings.load().http_timeout.into());
     let is_tls = stream.is_tls();
-    let (routes, peer, activity) = (&*routes, &peer, &*activity);
+    let routes = &*routes;
+    let peer = &peer;
+    let activity = &*activity;
     let service = service_fn(move |request: hyper::Request<Incoming>| async move {
         activity.record(true);
         let answered = timeout(limit, answer(request, peer.clone(), is_tls, routes)).await;
@@ -123,11 +126,8 @@ async fn serve(stream: Stream, peer: Address, routes: Rc<Routes>, activity: Rc<A
         activity.record(false);
         Ok::<_, Infallible>(with_default_headers(answered.unwrap_or_else(timed_out)))
     });
-    let mut builder = http1::Builder::new();
-    builder.header_read_timeout(None).half_close(true);
-    builder.max_buf_size(2 * HEAD_BYTES_MAX).max_header_size(HEAD_BYTES_MAX);
     tokio::select! {
-        ended = builder.serve_connection(TokioIo::new(stream), service) => {
+        ended = protocol().serve_connection(TokioIo::new(stream), service) => {
             if let Err(error) = ended {
                 tracing::debug!(%peer, %error, "HTTP connection closed");
             }
@@ -136,7 +136,14 @@ async fn serve(stream: Stream, peer: Address, routes: Rc<Routes>, activity: Rc<A
     }
 }
 
-async fn answer(
+pub(super) fn protocol() -> http1::Builder {
+    let mut builder = http1::Builder::new();
+    builder.header_read_timeout(None).half_close(true);
+    builder.max_buf_size(2 * HEAD_BYTES_MAX).max_header_size(HEAD_BYTES_MAX);
+    builder
+}
+
+pub(super) async fn answer(
     request: hyper::Request<Incoming>,
     peer: Address,
     is_tls: bool,

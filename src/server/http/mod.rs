@@ -7,6 +7,8 @@
 mod access;
 mod connection;
 mod console;
+#[cfg(any(test, fuzzing))]
+pub(super) mod exercise;
 mod login;
 mod message;
 mod routes;

@@ -95,7 +95,8 @@ impl BaseFile {
     }
 
     fn changes(&self, text: &str) -> Option<String> {
-        let (mut before, mut now) = (self.text.lines(), text.lines());
+        let mut before = self.text.lines();
+        let mut now = text.lines();
         let mut changes = String::new();
         loop {
             match (before.next(), now.next()) {
@@ -125,7 +126,10 @@ fn push_change(changes: &mut String, before: &str, now: &str) -> Option<()> {
     if !(0..4).all(is_same) || now.len() < 8 {
         return None;
     }
-    let (id, primary, epoch, slots) = (now[0], now[3], now[6], &now[8..]);
+    let id = now[0];
+    let primary = now[3];
+    let epoch = now[6];
+    let slots = &now[8..];
     // A replica's line has its primary's epoch.
     let is_same_epoch = primary != "-" || is_same(6);
     if !is_same_epoch || before.get(8..) != Some(slots) {
@@ -155,7 +159,8 @@ impl<'a> InPlaceUpdate<'a> {
         let (number, found) = head.split_once(':')?;
         let number = number.parse().ok()?;
         let is_valid = u64::from_str_radix(found, 16) == Ok(sum(number, &pairs.join(" ")));
-        is_valid.then(|| InPlaceUpdate { line, number, pairs: pairs.to_vec() })
+        // A fuzzer cannot compute checksums.
+        (is_valid || cfg!(fuzzing)).then(|| InPlaceUpdate { line, number, pairs: pairs.to_vec() })
     }
 }
 
@@ -228,13 +233,15 @@ vars currentEpoch 2 lastVoteEpoch 1
             let mut base = BaseFile::new(text(&saved));
             let mut file = base.content().into_bytes();
             assert_eq!(file.len() as u64, base.content_len());
-            let (mut place, mut before) = (Place::First, text(&saved));
+            let mut place = Place::First;
+            let mut before = text(&saved);
             for number in 1..20 {
                 change_randomly(&mut saved, &mut rng);
                 let now = text(&saved);
                 let Some(line) = base.update_in_place(&now, number, place) else {
                     base = BaseFile::new(now.clone());
-                    (file, before) = (base.content().into_bytes(), now);
+                    file = base.content().into_bytes();
+                    before = now;
                     continue;
                 };
                 let mut torn = file.clone();
@@ -246,7 +253,8 @@ vars currentEpoch 2 lastVoteEpoch 1
                 assert_eq!(found, *expected, "seed {seed}");
                 let found = text(&read(&String::from_utf8(file.clone()).expect("ASCII")));
                 assert_eq!(found, now, "seed {seed}");
-                (place, before) = (place.other(), now);
+                place = place.other();
+                before = now;
                 amended += 1;
             }
         }

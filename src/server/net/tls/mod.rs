@@ -10,6 +10,8 @@ mod ciphers;
 mod client;
 mod constraints;
 mod context;
+#[cfg(any(test, fuzzing))]
+pub(in crate::server) mod exercise;
 mod explain;
 mod files;
 mod groups;
