@@ -48,15 +48,22 @@ auth:
   # -- A Secret with the keys password, replication-password and cluster-secret, and for the
   # ServiceMonitor metrics-password. By default the chart generates one, and upgrades keep it.
   # The optional key cluster-secret-alternate serves to rotate cluster-secret.
+  # Pods read the Secret at their start, so change it only with the procedures in
+  # docs/operating/kubernetes-maintenance.md.
   existingSecret: ""
   # -- Keep the generated Secret after `helm uninstall`, so that a new installation reuses it.
   keepSecret: false
   # -- Further users by name, each with its ACL rules and the Secret that has its password:
   #   worker: { rules: "~jobs:* +@all -@admin", existingSecret: worker-login, key: password }
+  # A pod does not start if such a password is missing or empty.
   users: {}
 
 tls:
   # -- A Secret with the keys tls.crt, tls.key and ca.crt. With it, clients and nodes use only TLS.
+  # The certificate needs the usages serverAuth and clientAuth, and the name
+  # NAME.NAMESPACE.svc.cluster.local. For the cluster tool it also needs
+  # *.NAME-nodes.NAMESPACE.svc.cluster.local. NAME is the objects' name (see fullnameOverride), and
+  # cluster.local is clusterDomain.
   existingSecret: ""
   # -- Require certificates from clients too.
   authClients: false
@@ -147,7 +154,7 @@ networkPolicy:
   # -- The peers that may use the gateway. By default all pods of the namespace.
   clients:
     - podSelector: {}
-  # -- The peers that may use the metrics and the console.
+  # -- The peers that may use the metrics and the console. With serviceMonitor, list Prometheus.
   monitoring: []
 
 podDisruptionBudget:
@@ -156,6 +163,7 @@ podDisruptionBudget:
 
 # -- What each shard is spread over: `zone` or `host`. A pod without the label
 # topology.kubernetes.io/zone, as before Kubernetes 1.35, uses its host in either case.
+# Set `host` if all pods are in one zone.
 failureDomain: zone
 # -- The chart adds the labelSelector. DoNotSchedule makes a constraint strict.
 topologySpreadConstraints:
@@ -219,6 +227,7 @@ securityContext:
   capabilities:
     drop: [ALL]
 # -- Leave runAsUser, runAsGroup and fsGroup out, so that OpenShift assigns its own IDs.
+# The nodes and the backups need no particular IDs.
 openshift: false
 
 # -- The name of the objects. By default RELEASE-redpoll, or RELEASE if that contains "redpoll".

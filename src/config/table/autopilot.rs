@@ -22,7 +22,9 @@ macro_rules! autopilot {
             autopilot_replace_after: u32 = 300, Int(1..=INT_MAX), AtRuntime + OURS + SHARED;
 
             /// Lets the autopilot of a cache give the slots of a lost shard to empty nodes, without
-            /// the keys. It excludes `appendonly`, `save` points and `min-replicas-to-ack`.
+            /// the keys. It excludes `appendonly`, `save` points and `min-replicas-to-ack`. The
+            /// node that gives up a shard logs a warning, and counts it in
+            /// `autopilot_shards_given_up` of INFO.
             autopilot_give_up_lost: bool = false, YesNo, AtRuntime + OURS + SHARED;
 
             /// Stops the autopilot of the whole cluster, for work by hand.

@@ -13,7 +13,8 @@ macro_rules! clients {
                 pubsub: BufferLimit { hard: 32 * MIB, soft: 8 * MIB, soft_seconds: 60 },
             }, PerClass, AtRuntime;
 
-            /// The size of unprocessed input at which a client is disconnected.
+            /// The size of unprocessed input at which a client is disconnected. Unlike in Redis,
+            /// the parsed arguments of an incomplete request count too.
             client_query_buffer_limit: u64 = 1 << 30, Memory(MIB..=i64::MAX as u64), AtRuntime;
 
             /// How much memory all clients' buffers together may use before the largest are
@@ -38,7 +39,8 @@ macro_rules! clients {
 
             /// How many keys are tracked for client-side caching. Zero means no limit.
             ///
-            /// Above the limit, clients receive invalidations for keys that did not change.
+            /// Above the limit, clients receive invalidations for keys that did not change. redpoll
+            /// and Redis choose different keys for that.
             tracking_table_max_keys: u64 = 1_000_000, Int(0..=i64::MAX), AtRuntime;
         } }
     };

@@ -19,6 +19,9 @@ macro_rules! cluster {
             cluster_enabled: bool = false, YesNo, AtStart;
 
             /// The file in which the node saves the cluster state. Do not edit it.
+            ///
+            /// It ends with two `vars redpoll-since` lines, which Redis and Valkey skip. The node
+            /// locks it through a second file, whose name has `.lock` appended.
             cluster_config_file: Vec<u8> = text("nodes.conf"), Text, AtStart;
 
             /// Valkey's number of databases in cluster mode, which its tools read. A node refuses
@@ -28,14 +31,24 @@ macro_rules! cluster {
             /// Declare that one shard owns all slots, and always will. Commands, transactions and
             /// scripts may then use any keys and all `databases`, and no slot can migrate.
             ///
-            /// Set it on every node. It cannot be turned on while a second shard has slots, or off
-            /// while a database other than 0 has keys.
+            /// Set it on every node. It cannot be turned on while a second shard has slots or a
+            /// slot migrates, or off while a database other than 0 has keys.
+            ///
+            /// A node that starts with it and sees several shards replies CLUSTERDOWN. A primary
+            /// that starts without it exits if its files use a database other than 0, and leaves
+            /// them unchanged. In a cluster of one shard, a replica without it keeps all databases,
+            /// but after a promotion it serves only database 0, and refuses to migrate slots while
+            /// another database has keys.
             cluster_single_shard: bool = false, YesNo, AtRuntime + OURS;
 
             /// Let a shard fail over by the votes of its own members while no majority of the
             /// primaries is reachable. A cluster of one or two shards needs this for failover.
             ///
             /// It applies only if every node of the cluster has `min-replicas-to-ack`.
+            ///
+            /// With or without this setting, if there are several shards, a primary that regains
+            /// contact with a majority waits one more node timeout (at least half a second, at most
+            /// five) to learn whether it was replaced.
             cluster_shard_failover: bool = false, YesNo, AtRuntime + OURS;
 
             /// The port of the cluster bus; zero is the client port plus 10000.
@@ -53,7 +66,8 @@ macro_rules! cluster {
             cluster_secret: Option<Vec<u8>> = None, OptionalText, AtRuntime + SENSITIVE + OURS;
 
             /// A second secret that other nodes may prove, while a running cluster changes
-            /// `cluster-secret` node by node.
+            /// `cluster-secret` node by node. If only this secret is set, the gateway's links log
+            /// in with it, and the cluster bus stays unauthenticated.
             cluster_secret_alternate: Option<Vec<u8>>
                 = None, OptionalText, AtRuntime + SENSITIVE + OURS;
 
@@ -109,6 +123,9 @@ macro_rules! cluster {
             cluster_link_sendbuf_limit: u64 = 0, Memory::ANY, AtRuntime;
 
             /// The IP address to announce. If empty, other nodes use the address that they see.
+            ///
+            /// It may be a host name. A value of more than 45 characters is not announced; Redis
+            /// truncates it.
             cluster_announce_ip: Option<Vec<u8>> = None, OptionalText, AtRuntime;
 
             /// The client port to announce. Zero means `port`.

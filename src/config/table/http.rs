@@ -19,6 +19,11 @@ macro_rules! http {
         $crate::config::declare::collect! { $done $later "HTTP" {
             /// The port for health probes, metrics and the console, on the `bind` addresses. Zero
             /// switches it off.
+            ///
+            /// The port holds 64 connections per `bind` address, or 4 when file descriptors run
+            /// out. They do not count toward `maxclients`. At the limit, a new connection closes
+            /// the least recently active one. A request may have up to 32 KiB of headers and 4 KiB
+            /// of body.
             http_port: u16 = 0, Int(0..=65_535), AtRuntime + OURS;
 
             /// The names that a request's Host header may have, as glob patterns. IP addresses,

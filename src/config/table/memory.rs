@@ -57,6 +57,9 @@ macro_rules! memory {
             /// Zero is no limit. A percentage, such as `75%`, is of the cgroup memory limit or of
             /// the machine's memory, whichever is lower, and follows changes of that limit. CONFIG
             /// GET returns bytes.
+            ///
+            /// If you lower it, the node evicts the excess gradually, and writes do not wait for
+            /// that.
             maxmemory: u64 = 0, Memory::ANY, AtRuntime => $crate::config::maxmemory::or_percent;
 
             /// The directory in which to look for the cgroup memory limit, in place of
@@ -81,13 +84,19 @@ macro_rules! memory {
 
             /// How much time eviction may add to a request: 0 is the least, and 100 evicts until
             /// memory is below the limit.
+            ///
+            /// The write of a large value waits beyond that time, until enough small keys are
+            /// evicted. Even a write that only replaces a value can wait, because the request
+            /// itself takes memory.
             maxmemory_eviction_tenacity: u32 = 10, Int(0..=100), AtRuntime;
 
             /// How much memory the live values of one Lua interpreter may take. A script that needs
             /// more fails with an error. Garbage does not count, so an interpreter can briefly take
             /// twice as much.
             ///
-            /// This memory is in addition to `maxmemory`.
+            /// This memory is in addition to `maxmemory`. The limit also applies to a script's
+            /// reply, to each command that it calls, and to that command's reply. A library from
+            /// the primary or from a file is loaded even above the limit, and may take up to 1 GiB.
             script_memory_max: u64 = 256 << 20, Memory(1 << 20..=i64::MAX as u64), AtRuntime + OURS;
 
             /// How fast the use counters of the `lfu` policies saturate: higher is slower.
@@ -99,6 +108,11 @@ macro_rules! memory {
 
             /// How much CPU time active expiry may use while few keys have expired, in steps of 5
             /// percent of one core. A backlog of expired keys gets as much as it needs.
+            ///
+            /// If active expiry falls behind, writes also delete some expired keys and hash fields.
+            /// Under a steady load, expired data therefore takes at most about a tenth of the
+            /// dataset, or a few hundred kilobytes if that is more. No expired data is deleted
+            /// during CLIENT PAUSE or a manual failover.
             active_expire_effort: u32 = 1, Int(1..=10), AtRuntime;
 
             /// Free evicted values on another thread.

@@ -142,6 +142,9 @@ macro_rules! newer {
 
             /// The server's availability zone, for clients that prefer nearby nodes. INFO, HELLO,
             /// CLUSTER SLOTS and CLUSTER SHARDS show it.
+            ///
+            /// A zone with spaces, commas, equals signs, non-ASCII characters or more than 255
+            /// characters appears only in the node's own INFO and HELLO.
             availability_zone: Vec<u8> = Vec::new(), Text, AtRuntime + NEWER;
 
             /// The seed of hash tables.
@@ -189,6 +192,10 @@ macro_rules! newer {
 
             /// The field of a client certificate that names the connection's ACL user: the common
             /// name, or a URI among the subject alternative names.
+            ///
+            /// With `URI`, the first URI that names an enabled user counts. If the user is missing
+            /// or off, the connection starts as `default`, and ACL LOG records the failed login.
+            /// RESET also returns the connection to `default`.
             tls_auth_clients_user: CertificateUser
                 = CertificateUser::Off, Choice, AtRuntime + NEWER;
 
@@ -198,6 +205,10 @@ macro_rules! newer {
 
             /// Names, separated by spaces, of which another node's certificate must have one. It
             /// applies to outgoing links and to incoming bus links, not to clients.
+            ///
+            /// A name must match a DNS name or an IP address among the certificate's subject
+            /// alternative names, or its common name if it has no DNS name. In that case a common
+            /// name such as `*.a.example` must satisfy the CA's name constraints.
             tls_expected_peer_name: Option<Vec<u8>> = None, OptionalText, AtRuntime + NEWER;
 
             /// Run commands on vector sets on the main thread.

@@ -17,6 +17,9 @@ macro_rules! observe {
             /// The execution time from which SLOWLOG records a command.
             ///
             /// Unit: microseconds. Zero records every command, -1 none.
+            ///
+            /// Pipelined commands that run together get equal shares of their total time. To time
+            /// each command, set this to a value from 0 to 999, or set `latency-monitor-threshold`.
             slowlog_log_slower_than also "commandlog-execution-slower-than": i64
                 = 10_000, Int(-1..=i64::MAX), AtRuntime;
 

@@ -88,13 +88,17 @@ macro_rules! persistence {
             /// Do not rewrite an append-only file that is smaller than this.
             auto_aof_rewrite_min_size: u64 = 64 * MIB, Memory::SIGNED, AtRuntime + SHARED;
 
-            /// Start even if the end of the AOF is truncated, with the data before that point.
+            /// Start even if the end of the AOF is truncated, with the data before that point. This
+            /// also covers an incomplete transaction or annotation, and trailing zero bytes, which
+            /// a power cut can leave.
             aof_load_truncated: bool = true, YesNo, AtRuntime;
 
             /// Rewrite the append-only file as a snapshot, which is smaller and loads faster.
             aof_use_rdb_preamble: bool = true, YesNo, AtRuntime;
 
-            /// Write timestamps to the AOF, so that it can be truncated to a point in time.
+            /// Write timestamps to the AOF, so that it can be truncated to a point in time. A
+            /// timestamp may be a few milliseconds too old, because commands that are written
+            /// together share one.
             aof_timestamp_enabled: bool = false, YesNo, AtRuntime;
 
             /// Sync an append-only file to the disk while it is rewritten, not all of it at the

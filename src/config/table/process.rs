@@ -70,7 +70,8 @@ macro_rules! process {
             /// The least important messages that are logged.
             loglevel: LogLevel = LogLevel::Notice, Choice, AtRuntime + SHARED;
 
-            /// The file to log to; empty is the standard output.
+            /// The file to log to; empty is the standard output. The node reopens the file after a
+            /// rename, so logrotate needs no signal.
             logfile: Vec<u8> = Vec::new(), Text, AtStart;
 
             /// How log lines are written.
@@ -92,8 +93,8 @@ macro_rules! process {
             shutdown_on_sigterm: ShutdownOn = ShutdownOn::DEFAULT, ShutdownKeywords, AtRuntime;
 
             /// Adjust the process's score for the kernel's out-of-memory killer: `yes` or
-            /// `relative` adds to the score at startup, `absolute` replaces it.
-            /// A failure is logged.
+            /// `relative` adds to the score at startup, `absolute` replaces it. If the kernel
+            /// refuses the score, the node logs that and accepts the setting.
             oom_score_adj: OomScoreAdj = OomScoreAdj::No, Choice, AtRuntime;
 
             /// The scores of a primary, a replica and a child process. redpoll does not fork, and

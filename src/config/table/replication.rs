@@ -56,12 +56,14 @@ macro_rules! replication {
             replica_lazy_flush also "slave-lazy-flush": bool = false, YesNo, AtRuntime;
 
             /// Keep running when a replica cannot write its AOF or save snapshots. Otherwise the
-            /// process exits at the next write from its primary.
+            /// process exits at the next write from its primary. It logs the reason, without a
+            /// crash report.
             replica_ignore_disk_write_errors: bool = false, YesNo, AtRuntime;
 
             /// What happens when a command from the primary or the AOF fails: `ignore` counts it
             /// (INFO `unexpected_error_replies`), `panic` exits, and `panic-on-replicas` exits only
-            /// for a command from the primary. A writable replica only counts those.
+            /// for a command from the primary. A writable replica only counts those. Before an
+            /// exit, the node logs the reason, without a crash report.
             propagation_error_behavior: PropagationError
                 = PropagationError::Ignore, Choice, AtRuntime;
 
@@ -80,6 +82,10 @@ macro_rules! replication {
             replica_announce_port also "slave-announce-port": u16 = 0, Int(0..=65_535), AtRuntime;
 
             /// The timeout of a silent replication link, in seconds.
+            ///
+            /// A full sync may take longer than this to load. The primary applies the timeout only
+            /// to a replica that is silent, or that stops reading a diskless snapshot, which other
+            /// replicas may share.
             repl_timeout: u32 = 60, Int(1..=INT_MAX), AtRuntime + SHARED;
 
             /// How often a primary pings its replicas, in seconds.
@@ -87,6 +93,7 @@ macro_rules! replication {
                 = 10, Int(1..=INT_MAX), AtRuntime;
 
             /// The size of the replication backlog, which allows partial resyncs; at least 16 KiB.
+            /// The backlog is trimmed in whole blocks, so it may keep up to about 320 KiB more.
             repl_backlog_size: u64 = MIB, AtLeast { accepts: 1, raised_to: 16 * KIB },
                 AtRuntime + SHARED;
 
@@ -94,7 +101,8 @@ macro_rules! replication {
             repl_backlog_ttl: u64 = 3_600, Int(0..=i64::MAX), AtRuntime + SHARED;
 
             /// Collect small writes to replicas into larger packets, for up to 40 ms. A change
-            /// applies to replicas that connect after it.
+            /// applies to replicas that connect after it. Unlike in Redis, the setting also applies
+            /// after a partial resync.
             repl_disable_tcp_nodelay: bool = false, YesNo, AtRuntime;
 
             /// Send a full sync directly to the replica, not through a file.
@@ -108,6 +116,19 @@ macro_rules! replication {
             repl_diskless_sync_max_replicas: u32 = 0, Int(0..=INT_MAX), AtRuntime;
 
             /// Load a full sync directly from the connection, not through a file.
+            ///
+            /// `disabled` saves and verifies a file first. `on-empty-db` does the same unless the
+            /// replica has no keys. `swapdb` loads into a second keyspace and then swaps the two,
+            /// so memory holds both datasets. Key counts do not grow meanwhile, and the replica
+            /// disconnects its own replicas only at the swap. If the container's limit has no room
+            /// for both datasets, `swapdb` acts as `disabled`.
+            ///
+            /// `flushdb` and `flush-before-load` flush first, so a failed sync loses the old data.
+            /// A replica with keys therefore treats them as `disabled` under `min-replicas-to-ack`
+            /// or `replica-refuse-empty-primary`.
+            ///
+            /// Clients get LOADING during the load, except that `swapdb` serves the old data if
+            /// that has the primary's replication ID.
             repl_diskless_load: DisklessLoad = DisklessLoad::Disabled, Choice, AtRuntime;
 
             /// Slow down writers while a replica lags by more than half of what its

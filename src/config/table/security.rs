@@ -31,7 +31,9 @@ macro_rules! security {
         $crate::config::declare::collect! { $done $later "Security" {
             /// The default user's password; empty for none.
             ///
-            /// It is ignored if `aclfile` or a `user` line declares the default user.
+            /// It is ignored if `aclfile` or a `user` line declares the default user. CONFIG SET
+            /// with the current value restores a password that an ACL rule such as `nopass` has
+            /// removed.
             requirepass: Option<Vec<u8>> = None, OptionalText, AtRuntime + SENSITIVE;
 
             /// The ACL file. Leave it empty if the users are declared by `user` lines.

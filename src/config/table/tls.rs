@@ -41,6 +41,10 @@ macro_rules! tls {
             tls_ca_cert_file: Option<Vec<u8>> = None, OptionalText, AtRuntime;
 
             /// A directory of trusted CA certificates.
+            ///
+            /// If it contains links made by `openssl rehash`, the node loads only those. Otherwise
+            /// the node loads every certificate file, where Redis trusts none. Startup and CONFIG
+            /// SET skip a damaged file with a warning.
             tls_ca_cert_dir: Option<Vec<u8>> = None, OptionalText, AtRuntime;
 
             /// Whether clients must present a certificate.
@@ -52,13 +56,18 @@ macro_rules! tls {
             /// Use TLS on the cluster bus and for MIGRATE.
             tls_cluster: bool = false, YesNo, AtRuntime;
 
-            /// The allowed protocol versions, `TLSv1.2` or `TLSv1.3` or both.
+            /// The allowed protocol versions, `TLSv1.2` or `TLSv1.3` or both. `TLSv1` and `TLSv1.1`
+            /// cause a warning next to a newer version, and are refused without one. An unknown
+            /// name is always refused.
             tls_protocols: Option<Vec<u8>> = None, OptionalText, AtRuntime;
 
-            /// The cipher suites of TLS 1.2, as an OpenSSL cipher list.
+            /// The cipher suites of TLS 1.2, as an OpenSSL cipher list. An unsupported suite, or a
+            /// `@SECLEVEL` below 2, causes a warning. A list without a supported suite, or with a
+            /// `@SECLEVEL` above 2, is refused.
             tls_ciphers: Option<Vec<u8>> = None, OptionalText, AtRuntime;
 
-            /// The cipher suites of TLS 1.3, separated by colons.
+            /// The cipher suites of TLS 1.3, separated by colons. An unsupported suite causes a
+            /// warning, and a list without a supported suite is refused.
             tls_ciphersuites: Option<Vec<u8>> = None, OptionalText, AtRuntime;
 
             /// Prefer the server's order of cipher suites to the client's.
@@ -70,16 +79,22 @@ macro_rules! tls {
             /// The most cached sessions of TLS 1.2 clients. Zero is unlimited.
             tls_session_cache_size: u32 = 20_480, Int(0..=INT_MAX), AtRuntime;
 
-            /// How long a session can be resumed, in seconds.
+            /// How long a session can be resumed, in seconds. A reload of the certificates ends
+            /// that time early.
             tls_session_cache_timeout: u32 = 300, Int(0..=INT_MAX), AtRuntime;
 
-            /// A file of Diffie-Hellman parameters.
+            /// A file of Diffie-Hellman parameters. If it is set while TLS is on, the node logs a
+            /// warning.
             tls_dh_params_file: Option<Vec<u8>> = None, OptionalText, AtRuntime + NO_EFFECT;
 
             /// How long an incoming TLS handshake may take, in milliseconds.
             tls_handshake_timeout: u32 = 10_000, Int(1..=INT_MAX), AtRuntime + OURS;
 
             /// The most unfinished TLS handshakes per listening socket.
+            ///
+            /// If all of them stall, a new connection waits until the oldest is two seconds old,
+            /// and longer if other connections are waiting. On the bus port, this wait can exceed a
+            /// short `cluster-node-timeout`.
             tls_max_pending_handshakes: u32 = 1024, Int(1..=1_000_000), AtRuntime + OURS;
         } }
     };

@@ -44,11 +44,18 @@ macro_rules! types {
             stream_node_max_entries: usize = 100, Int(0..=i64::MAX), AtRuntime;
 
             /// For how many seconds a stream recognizes a repeated message of XADD IDMP or
-            /// IDMPAUTO. A stream keeps the value that it first used; XCFGSET changes it.
+            /// IDMPAUTO.
+            ///
+            /// A stream keeps the value that applied at its first IDMP or XCFGSET, not at its
+            /// creation as in Redis. XNACK also makes it keep the value, unless both
+            /// `stream-idmp-*` settings have their defaults. XCFGSET changes a stream's value.
             stream_idmp_duration: u32 = 100, Int(1..=86_400), AtRuntime + NEWER;
 
             /// How many messages of each producer a stream remembers for XADD IDMP and IDMPAUTO.
-            /// A stream keeps the value that it first used; XCFGSET changes it.
+            ///
+            /// A stream keeps the value that applied at its first IDMP or XCFGSET, not at its
+            /// creation as in Redis. XNACK also makes it keep the value, unless both
+            /// `stream-idmp-*` settings have their defaults. XCFGSET changes a stream's value.
             stream_idmp_maxsize: u32 = 100, Int(1..=10_000), AtRuntime + NEWER;
 
             /// The rate of false positives of a Bloom filter that is created without one. A rate

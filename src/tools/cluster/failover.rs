@@ -18,9 +18,16 @@ pub(super) struct Options {
     nodes: Vec<String>,
     /// The primary is down: elect the replica without it. Writes that the replica has not received
     /// are lost.
+    ///
+    /// The tool asks for confirmation, or needs --yes, if the replica has no copy of the data or
+    /// was disconnected while its primary ran. The whole shard loses whatever that replica lacks.
     #[arg(long)]
     force: bool,
     /// Promote without an election, when most primaries are lost for good.
+    ///
+    /// The tool always asks you to confirm that the primary is gone, or needs --yes. As with
+    /// --force, it also asks if the replica has no copy of the data or was disconnected while its
+    /// primary ran.
     #[arg(long, conflicts_with = "force")]
     takeover: bool,
 }

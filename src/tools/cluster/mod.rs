@@ -99,8 +99,14 @@ enum Action {
     /// Create a cluster from empty nodes.
     Create(create::Options),
     /// Show the shards and nodes with their keys and memory.
+    ///
+    /// With --json, the result has no findings. Each node's fields include `link` (`up`, `syncing`,
+    /// `down` or `never-synced`), `lag_bytes`, `shard_promise` and `migrations`.
     Info(check::Options),
     /// Report problems, and how to repair them.
+    ///
+    /// With --json, each finding has the fields `what`, `mend` (the remedy) and `trouble` (true for
+    /// an error, false for a warning).
     Check(check::Options),
     /// Repair the problems that `check` finds, after showing the steps and asking.
     Fix(fix::Options),
@@ -129,6 +135,27 @@ enum Action {
     /// Check that a backup, or any snapshot, is complete and intact. Needs no cluster.
     VerifyBackup(backup::verify::Options),
     /// Copy the keys of another server or cluster while it is in use.
+    ///
+    /// With --json, `keys` counts the keys that the cluster has, `verified` those that equal the
+    /// source's, and `deleted` those that the import deleted. `libraries` and `sources` count the
+    /// source's function libraries and primaries.
+    ///
+    /// `source_writes` is `rejected`, `paused` or `accepted`. `restless` counts the writes at the
+    /// source while the import waited for them to stop; it is 0 if they stopped.
+    ///
+    /// `changed_in_cluster` counts the keys that were written only in the cluster, and `conflicts`
+    /// those that were written on both sides. `conflicting_keys` and `conflicting_libraries` name
+    /// the keys and libraries that were written on both sides.
+    ///
+    /// `rewritten_keys` were copied again after a failover or restart, `coinciding_keys` changed to
+    /// the same value on both sides, and `misplaced_keys` are on a node of the source that does not
+    /// own their slot. These lists and `conflicting_keys` have at most 1000 keys each.
+    ///
+    /// `skipped` has the `key` and `type` of each skipped key, and `other_databases` has the number
+    /// of keys in each database that was left out.
+    ///
+    /// `error` says why the import failed. The other fields accompany it only if applications'
+    /// writes to the cluster were the cause.
     Import(import::Options),
     /// Send a command to all nodes.
     Call(call::Options),

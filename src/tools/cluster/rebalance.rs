@@ -34,6 +34,9 @@ pub(super) struct Options {
     dry_run: bool,
     /// Keep the plan in this file until it is done. A plan that is already there is resumed, unless
     /// --by, --weight or --threshold ask for a different one.
+    ///
+    /// A plan is refused if one of its slots has meanwhile moved to a third shard: delete the file
+    /// to plan again. A plan that you decline to resume is renamed to FILE.declined.
     #[arg(long, value_name = "FILE")]
     plan: Option<PathBuf>,
     /// Primaries without slots always take part; a weight of zero keeps one out.

@@ -29,6 +29,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 #[command(disable_help_flag = true)]
 pub struct Arguments {
     /// Print each overview as one line of JSON, instead of drawing it.
+    ///
+    /// Rates appear from the second overview on, and findings after about three seconds.
     #[arg(long)]
     json: bool,
     /// With --json, stop after this many overviews. There is one per second.

@@ -15,12 +15,18 @@ pub(super) const FIELDS: &[Field] = &[
     }),
     always("used_cpu_sys_children", "0.000000"),
     always("used_cpu_user_children", "0.000000"),
-    gauge("used_cpu_sys_main_thread", "System CPU seconds of the busiest worker.", |it| {
-        busiest_worker(it, |worker| &worker.cpu_system_micros)
-    }),
-    gauge("used_cpu_user_main_thread", "User CPU seconds of the busiest worker.", |it| {
-        busiest_worker(it, |worker| &worker.cpu_user_micros)
-    }),
+    gauge(
+        "used_cpu_sys_main_thread",
+        "System CPU seconds of the busiest worker. That worker saturates first. The value can be \
+         100 ms old.",
+        |it| busiest_worker(it, |worker| &worker.cpu_system_micros),
+    ),
+    gauge(
+        "used_cpu_user_main_thread",
+        "User CPU seconds of the busiest worker. That worker saturates first. The value can be 100 \
+         ms old.",
+        |it| busiest_worker(it, |worker| &worker.cpu_user_micros),
+    ),
 ];
 
 /// The highest CPU time among the workers. It stands in for the time of Redis' main thread, and

@@ -82,9 +82,13 @@ pub(super) const FIELDS: &[Field] = &[
     gauge("compressed_stored_bytes", "The stored bytes of the compressed strings.", |_| {
         Totals::read().stored_bytes.into()
     }),
-    gauge("compression_dictionaries", "The dictionaries of `value-compression`.", |_| {
-        Totals::read().dictionaries.into()
-    }),
+    gauge(
+        "compression_dictionaries",
+        "The dictionaries of `value-compression`. Each takes 92 KB, each thread that compresses \
+         takes about 250 KB, and the sample takes 0.5 MB. All of that counts toward `maxmemory`. \
+         At 256 dictionaries, the node logs a warning and keeps its current one.",
+        |_| Totals::read().dictionaries.into(),
+    ),
     gauge("used_memory_lua", "Bytes used by the Lua interpreters for scripts.", |it| {
         it.server.scripts.interpreter_bytes().into()
     }),

@@ -20,7 +20,13 @@ omitted when it does not apply, such as `master_host` on a primary.
 pub fn page() -> String {
     let mut page = HEAD.to_owned();
     for section in SECTIONS.iter().filter(|section| !section.fields.is_empty()) {
-        let asked = if section.by_default { "" } else { "\nNot part of plain `INFO`.\n" };
+        let asked = match section.title {
+            _ if section.by_default => "",
+            "TLS" => "\nPart of plain `INFO` only while TLS is on.\n",
+            "Gateway" => "\nPart of plain `INFO` only with a gateway port, or through a gateway.\n",
+            "Autopilot" => "\nPart of plain `INFO` only with `autopilot-seeds`.\n",
+            _ => "\nNot part of plain `INFO`.\n",
+        };
         page += &format!(
             "\n## {}\n{asked}\n| field | kind | meaning |\n|---|---|---|\n",
             section.title

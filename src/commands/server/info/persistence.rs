@@ -38,7 +38,7 @@ pub(super) const FIELDS: &[Field] = &[
         let changes = it.server.stats.sum(|worker| &worker.dirty);
         it.server.persistence.unsaved(changes).into()
     }),
-    gauge("rdb_bgsave_in_progress", "1 during a background save.", |it| {
+    gauge("rdb_bgsave_in_progress", "1 during a background save. Full syncs do not count.", |it| {
         it.saving().in_background().is_some().into()
     }),
     gauge("rdb_last_save_time", "Unix time of the last save in seconds.", |it| {
@@ -58,7 +58,7 @@ pub(super) const FIELDS: &[Field] = &[
     }),
     Field {
         name: "rdb_saves",
-        help: "Saves started.",
+        help: "Saves started. Full syncs do not count.",
         source: Source::Counted {
             read: |it| it.saving().saves.count.into(),
             clear: |server| server.persistence.saves.lock().count = 0,

@@ -181,7 +181,9 @@ pub(super) const FIELDS: &[Field] = &[
     text(
         "shard_problem",
         "`none`, or the name of the most serious reason why the guarantee is not in force or \
-         writes fail: see [the runbook](../operating/durability-runbook.md).",
+         writes fail: see [the runbook](../operating/durability-runbook.md). The node logs a \
+         problem that lasts three seconds. CLUSTER INFO has this field, `shard_reason` and \
+         `shard_remedy` with the prefix `cluster_`.",
         |it| it.replication().shard.as_ref().map(Report::problem_name).into(),
     ),
     text("shard_reason", "That problem in one line, with the nodes concerned.", |it| {

@@ -85,7 +85,10 @@ pub(super) const FIELDS: &[Field] = &[
     by_workers("keyspace_misses", "Reads of a missing key.", |it| &it.misses),
     gauge(
         "hit_ratio",
-        "With an adaptive policy: the share of recent reads that found their key, or `unknown`.",
+        "With an adaptive policy: the share of recent reads that found their key, or `unknown`. It \
+         covers roughly the latest two million reads, or 32 reads per stored key if that is more. \
+         The estimates cover the same reads. They are `unknown`, and absent from `/metrics`, until \
+         the node has sampled enough reads.",
         |it| hit_ratio(it, |ratios| ratios.measured),
     ),
     gauge(
@@ -157,7 +160,8 @@ pub(super) const FIELDS: &[Field] = &[
     }),
     counter(
         "unexpected_error_replies",
-        "Commands from the primary or the AOF that failed.",
+        "Commands from the primary or the AOF that failed. The node logs the command at the first, \
+         second, fourth and eighth failure, and so on.",
         |it| &it.stats.unexpected_errors,
     ),
     by_workers("total_error_replies", "Error replies sent.", |it| &it.errors),

@@ -57,6 +57,9 @@ pub(super) struct Options {
     live: bool,
     /// Finish by stopping writes at the source, so that no write is lost. The source keeps
     /// rejecting writes afterwards.
+    ///
+    /// Without this option, the tool only reads the source. At the end it waits up to three seconds
+    /// for one second without a write. If writes still arrive, it warns, but exits with 0.
     #[arg(long)]
     cut_over: bool,
     /// Take a snapshot and replicate from the source, instead of scanning it.

@@ -57,6 +57,8 @@ pub(super) struct MoveOptions {
     #[arg(help_heading = "Moving slots")]
     timeout_ms: u64,
     /// If both nodes have a key with different values, keep the source's value.
+    ///
+    /// Without this option, the tool stops and keeps both values.
     #[arg(long, alias = "cluster-replace", help_heading = "Moving slots")]
     replace: bool,
     /// How many sets of slots move concurrently.

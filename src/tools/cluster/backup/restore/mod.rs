@@ -32,6 +32,9 @@ pub(in crate::tools::cluster) struct Options {
     #[arg(long)]
     replace: bool,
     /// Continue a restore that was stopped: keys that have the backup's value count as restored.
+    ///
+    /// So do function libraries that have the backup's code. A value above 256 MiB is not compared:
+    /// it stays unchanged, and the exit code is 1.
     #[arg(long)]
     resume: bool,
     /// Restore only this database of the backup, into database 0.
@@ -40,8 +43,14 @@ pub(in crate::tools::cluster) struct Options {
     /// Skip and list arrays, vector sets and module values instead of refusing the backup.
     #[arg(long)]
     skip_unsupported: bool,
-    /// What to do with keys found only on a node that did not own their slot, for example after
-    /// an aborted migration.
+    /// What to do with keys found only on a node that did not own their slot, for example after an
+    /// aborted migration.
+    ///
+    /// By default they are restored, with a warning.
+    ///
+    /// The exception is a backup by redis-cli, or by release 0.2.0 or earlier, that has a key in
+    /// two files, as after an atomic migration. Its stray keys are left out by default, and the
+    /// exit code is 1.
     #[arg(long, value_name = "ACTION")]
     stray_keys: Option<StrayKeys>,
 }
