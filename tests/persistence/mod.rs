@@ -12,6 +12,7 @@ mod aof_preallocation;
 mod newer;
 mod older;
 mod older_52ac145;
+mod older_a8db304c;
 mod older_e5a946c8;
 mod rdb_consistency;
 mod rdb_crash;

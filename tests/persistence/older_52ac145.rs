@@ -8,7 +8,9 @@ use support::{
     run_to_end,
 };
 
-use super::recording::{Recording, assert_replies, has_info, start_with};
+use super::recording::{
+    BEYOND_DIGEST, Recording, assert_replies, assert_restored_beyond_digest, has_info, start_with,
+};
 
 const OLD: Recording = Recording("52ac145");
 /// DEBUG DIGEST on that version: of `dump.rdb`, of the AOF, and of the shard member.
@@ -20,15 +22,6 @@ const PRIMARIES: [&str; 3] = [
     "3fa3d1893aba917ece8464798ab8b57f99090494",
     "bc191fb8f477592c46405b7c50459c577ca5dba3",
     "6c0128a7488750e42e2069abdd7642e9ef692064",
-];
-
-/// What a digest does not cover: functions, expiry times and consumer groups.
-const BEYOND_DIGEST: &[(&str, &str)] = &[
-    ("FCALL stock 1 hash", "7"),
-    ("FCALL_RO answer 0", "42"),
-    ("PEXPIRETIME expires", "4102444800000"),
-    ("HPEXPIRETIME session FIELDS 1 token", "4102444800000"),
-    ("XPENDING stream group", "reader"),
 ];
 
 #[test]
@@ -131,17 +124,7 @@ fn old_backup_is_restored_and_old_plan_is_resumed() {
     tool(&["restore", node, &OLD.path("backup").display().to_string()]);
     let owners = [0, 8000, 16383].map(|slot| cluster.first_owner(slot));
     assert_eq!(owners.map(|owner| owner.client().run("DBSIZE").int()).iter().sum::<i64>(), 13);
-    for (command, expected) in BEYOND_DIGEST {
-        let mut replies = owners.iter().map(|owner| owner.client().run(command));
-        let has_it = |reply: support::Value| match (&reply, expected.parse::<i64>()) {
-            // The tool sends a key's remaining lifetime, so the time in transit is added to it.
-            (support::Value::Int(at), Ok(saved)) if command.starts_with("PEXPIRETIME") => {
-                at.abs_diff(saved) < support::DEFAULT_TIMEOUT.as_millis() as u64
-            }
-            _ => !reply.is_error() && reply.to_string().contains(expected),
-        };
-        assert!(replies.any(has_it), "{command}");
-    }
+    assert_restored_beyond_digest(&owners);
 
     let ids = owners.map(|owner| owner.client().run("CLUSTER MYID").text());
     // In the cluster for which the plan was made, the second node had this slot.

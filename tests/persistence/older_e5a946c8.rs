@@ -4,51 +4,24 @@
 use std::collections::BTreeMap;
 use std::fs;
 
-use support::{Kind, Program, TestServer, binary, eventually, free_port};
+use support::{Program, TestServer, binary, eventually, free_port};
 
 use super::recording::{Recording, assert_replies, has_info, start_with};
 
 const OLD: Recording = Recording("e5a946c8");
 
-/// The stopped nodes of a cluster's shard. The primary was killed, and the replicas were shut down.
-/// The first AOF has an RDB base, and the second a base of commands.
 fn shard() -> [TestServer; 3] {
-    let common = "--cluster-enabled yes --cluster-node-timeout 2000 --min-replicas-to-ack 1 \
-                  --repl-diskless-sync-delay 0 --enable-debug-command yes";
-    let kinds = ["--appendonly yes --appendfsync always", "--appendonly yes", "--save 3600 1"];
-    let nodes = kinds.map(|kind| {
-        let directives: Vec<&str> = common.split(' ').chain(kind.split(' ')).collect();
-        TestServer::stopped(Kind::Redpoll, &directives)
-    });
-    OLD.copy_shard(21441, &nodes);
-    nodes
-}
-
-fn has_data(node: &TestServer) -> bool {
-    node.client().run("DEBUG DIGEST").to_string().contains(OLD.text("digest").trim())
+    OLD.shard(21441, "")
 }
 
 #[test]
 fn each_old_member_is_intact_by_its_own_files() {
-    for mut node in shard() {
-        for _ in ["from the old files", "from the continued files"] {
-            node.restart();
-            eventually("the member is intact", || has_info(&node, "shard_whole:1"));
-            assert!(has_data(&node) && has_info(&node, "shard_protocol:2"));
-            node.stop();
-        }
-    }
+    shard().iter_mut().for_each(|node| OLD.assert_intact_alone(node));
 }
 
 #[test]
 fn old_cluster_shard_resumes() {
-    let mut nodes = shard();
-    nodes.iter_mut().for_each(TestServer::restart);
-    eventually("the shard takes writes, and all nodes have the data", || {
-        nodes.iter().any(|node| node.client().run("SET text hello").is_ok())
-            && nodes.iter().filter(|node| has_info(node, "link_status:up")).count() == 2
-            && nodes.iter().all(has_data)
-    });
+    OLD.resume(&mut shard());
 }
 
 #[test]
@@ -72,7 +45,7 @@ fn old_member_of_a_sentinel_group_is_intact() {
         OLD.copy("member/member-21411.conf", server.directory().join(name));
     });
     eventually("the member is intact", || has_info(&server, "shard_whole:1"));
-    assert!(has_data(&server) && has_info(&server, "shard_protocol:2"));
+    assert!(OLD.has_data(&server) && has_info(&server, "shard_protocol:2"));
 }
 
 #[test]

@@ -4,7 +4,16 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use support::{Client, Kind, TestServer};
+use support::{Client, Kind, TestServer, Value, eventually};
+
+/// The recorded data that a digest does not cover: functions, expiry times and consumer groups.
+pub const BEYOND_DIGEST: &[(&str, &str)] = &[
+    ("FCALL stock 1 hash", "7"),
+    ("FCALL_RO answer 0", "42"),
+    ("PEXPIRETIME expires", "4102444800000"),
+    ("HPEXPIRETIME session FIELDS 1 token", "4102444800000"),
+    ("XPENDING stream group", "reader"),
+];
 
 /// The files of one release, in the directory of that name under `recorded/`.
 pub struct Recording(pub &'static str);
@@ -35,6 +44,46 @@ impl Recording {
     pub fn copy(&self, from: &str, to: PathBuf) {
         fs::create_dir_all(to.parent().expect("a directory")).expect("a directory");
         fs::write(to, fs::read(self.path(from)).expect("a recorded file")).expect("a copy");
+    }
+
+    /// The stopped nodes of the shard in `shard/`, with the directives `more`. The primary was
+    /// killed, and the replicas were shut down. The first AOF has an RDB base and preallocated
+    /// space, and the second a base of commands. The third node has a snapshot.
+    pub fn shard(&self, first: u16, more: &str) -> [TestServer; 3] {
+        let common = "--cluster-enabled yes --cluster-node-timeout 2000 --min-replicas-to-ack 1 \
+                      --repl-diskless-sync-delay 0 --enable-debug-command yes";
+        let kinds = ["--appendonly yes --appendfsync always", "--appendonly yes", "--save 3600 1"];
+        let nodes = kinds.map(|kind| {
+            let line = format!("{common} {kind} {more}");
+            TestServer::stopped(Kind::Redpoll, &Vec::from_iter(line.split_whitespace()))
+        });
+        self.copy_shard(first, &nodes);
+        nodes
+    }
+
+    /// Whether a node's DEBUG DIGEST is the one in the file `digest`.
+    pub fn has_data(&self, node: &TestServer) -> bool {
+        node.client().run("DEBUG DIGEST").to_string().contains(self.text("digest").trim())
+    }
+
+    /// Starts a shard's member without the others, and asserts that it is intact and has the data.
+    pub fn assert_intact_alone(&self, node: &mut TestServer) {
+        for _ in ["from the old files", "from the continued files"] {
+            node.restart();
+            eventually("the member is intact", || has_info(node, "shard_whole:1"));
+            assert!(self.has_data(node) && has_info(node, "shard_protocol:2"));
+            node.stop();
+        }
+    }
+
+    /// Starts a shard, and waits until it takes writes and all its nodes have the data.
+    pub fn resume(&self, nodes: &mut [TestServer; 3]) {
+        nodes.iter_mut().for_each(TestServer::restart);
+        eventually("the shard takes writes, and all nodes have the data", || {
+            nodes.iter().any(|node| node.client().run("SET text hello").is_ok())
+                && nodes.iter().filter(|node| has_info(node, "link_status:up")).count() == 2
+                && nodes.iter().all(|node| self.has_data(node))
+        });
     }
 
     /// Copies the recorded files in `shard/` to `nodes`. The recorded ports start at `first`.
@@ -76,6 +125,21 @@ pub fn assert_replies(client: &mut Client, replies: &[(&str, &str)]) {
     for (command, expected) in replies {
         let reply = client.run(command).to_string();
         assert!(reply.contains(expected), "{command}: {reply}");
+    }
+}
+
+/// Asserts [`BEYOND_DIGEST`] for the primaries into which a backup was restored.
+pub fn assert_restored_beyond_digest(owners: &[&TestServer]) {
+    for (command, expected) in BEYOND_DIGEST {
+        let mut replies = owners.iter().map(|owner| owner.client().run(command));
+        let has_it = |reply: Value| match (&reply, expected.parse::<i64>()) {
+            // The tool sends a key's remaining lifetime, so the time in transit is added to it.
+            (Value::Int(at), Ok(saved)) if command.starts_with("PEXPIRETIME") => {
+                at.abs_diff(saved) < support::DEFAULT_TIMEOUT.as_millis() as u64
+            }
+            _ => !reply.is_error() && reply.to_string().contains(expected),
+        };
+        assert!(replies.any(has_it), "{command}");
     }
 }
 
