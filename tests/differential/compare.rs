@@ -21,6 +21,8 @@ pub enum Rule {
     Near(i64),
     /// Exact, except for timestamps, idle times and a stream's internal layout.
     Times,
+    /// Exact, except for timestamps and idle times.
+    ClockReadings,
     /// Only the types and the number of the values are compared.
     Shape,
     /// Only the number of elements is compared.
@@ -31,7 +33,9 @@ pub enum Rule {
 
 /// The rule for a step that runs `passed` after the script began. The servers may have executed an
 /// earlier step up to that far apart, so times may differ by `passed` plus rounding.
-pub fn rule(step: &Step, passed: Duration) -> Rule {
+pub fn rule(oracle: Oracle, step: &Step, passed: Duration) -> Rule {
+    let is_redis = oracle != Oracle::Previous;
+    let times = if is_redis { Rule::Times } else { Rule::ClockReadings };
     let seconds = Rule::Near(2 + passed.as_secs() as i64);
     let upper: Vec<String> =
         step.args.iter().map(|arg| String::from_utf8_lossy(arg).to_ascii_uppercase()).collect();
@@ -52,15 +56,15 @@ pub fn rule(step: &Step, passed: Duration) -> Rule {
         "SORT" | "SORT_RO" if has("LIMIT") => Rule::Shape,
         "SORT" | "SORT_RO" => Rule::Unordered,
         "SCAN" | "SSCAN" | "HSCAN" | "ZSCAN" => Rule::Errors,
-        "XPENDING" if step.args.len() > 3 => Rule::Times,
-        "XINFO" => Rule::Times,
+        "XPENDING" if step.args.len() > 3 => times,
+        "XINFO" => times,
         "OBJECT" if has("FREQ") => Rule::Near(10),
         "GEORADIUS"
         | "GEORADIUS_RO"
         | "GEORADIUSBYMEMBER"
         | "GEORADIUSBYMEMBER_RO"
         | "GEOSEARCH"
-            if has("ANY") =>
+            if is_redis && has("ANY") =>
         {
             Rule::Shape
         }
@@ -69,7 +73,7 @@ pub fn rule(step: &Step, passed: Duration) -> Rule {
         | "GEORADIUSBYMEMBER"
         | "GEORADIUSBYMEMBER_RO"
         | "GEOSEARCH"
-            if !has("ASC") && !has("DESC") =>
+            if is_redis && !has("ASC") && !has("DESC") =>
         {
             Rule::Unordered
         }
@@ -99,6 +103,7 @@ pub fn equal(rule: Rule, a: &Value, b: &Value, packed: impl FnOnce() -> bool) ->
             _ => same_shape(a, b),
         },
         Rule::Times => a.without_times() == b.without_times(),
+        Rule::ClockReadings => a.without_clock_readings() == b.without_clock_readings(),
         Rule::Errors => !a.is_error() && !b.is_error(),
         _ if std::mem::discriminant(a) != std::mem::discriminant(b) => false,
         Rule::Unordered => sorted(a, 1) == sorted(b, 1),
@@ -123,7 +128,8 @@ pub fn comparable(oracle: Oracle, known: &Known, step: &Step, reply: &Value) -> 
     }
     let name = step.args[0].to_ascii_uppercase();
     let has_doubles = [&b"Z"[..], b"BZ", b"GEO"].iter().any(|start| name.starts_with(start));
-    if has_doubles { with_plain_doubles(oracle, reply) } else { reply.clone() }
+    let is_redis = oracle != Oracle::Previous;
+    if is_redis && has_doubles { with_plain_doubles(oracle, reply) } else { reply.clone() }
 }
 
 /// Replaces the texts of doubles by their values where servers may choose different digits. Redis
@@ -182,14 +188,16 @@ mod tests {
     fn equal_for(command: &str, a: &str, b: &str) -> bool {
         let args: Vec<&[u8]> = command.split(' ').map(str::as_bytes).collect();
         let read = |text: &str| Value::read(&mut text.replace('|', "\r\n").as_bytes()).unwrap();
-        equal(rule(&Step::once(&args), Duration::ZERO), &read(a), &read(b), || true)
+        equal(rule(Oracle::Redis88, &Step::once(&args), Duration::ZERO), &read(a), &read(b), || {
+            true
+        })
     }
 
     #[test]
     fn times_may_differ_by_the_elapsed_time() {
         let near = |command: &str, seconds: u64, a: i64, b: i64| {
             let args: Vec<&[u8]> = command.split(' ').map(str::as_bytes).collect();
-            let rule = rule(&Step::once(&args), Duration::from_secs(seconds));
+            let rule = rule(Oracle::Redis88, &Step::once(&args), Duration::from_secs(seconds));
             equal(rule, &Value::Int(a), &Value::Int(b), || true)
         };
         assert!(near("TTL a", 3, 10, 15) && !near("TTL a", 3, 10, 16));

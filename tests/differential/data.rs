@@ -67,7 +67,9 @@ pub fn cross(
     for step in questions(&kind.text(), COPY.as_bytes()) {
         let (a, b) = both.ask(&step.args)?;
         let [a, b] = [a, b].map(|reply| comparable(oracle, known, &step, &reply));
-        if !known.covers(&step) && !equal(rule(&step, both.since.elapsed()), &a, &b, || false) {
+        if !known.covers(&step)
+            && !equal(rule(oracle, &step, both.since.elapsed()), &a, &b, || false)
+        {
             let what = format!("{} read from {}", step.show(), shown());
             return Ok(Some((what, (a.to_string(), b.to_string()))));
         }

@@ -7,9 +7,12 @@ use support::{Oracle, TestServer, eventually};
 
 use crate::differential::pair::Pair;
 
-/// The lines of INFO: section, name and value.
 fn info_fields(server: &TestServer) -> Vec<(String, String, String)> {
-    let text = server.client().run("INFO everything").text();
+    parse(&server.client().run("INFO everything").text())
+}
+
+/// The section, name and value of each line of a reply to INFO.
+pub fn parse(text: &str) -> Vec<(String, String, String)> {
     let mut section = String::new();
     let mut found = Vec::new();
     for line in text.lines() {

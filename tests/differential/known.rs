@@ -1,8 +1,10 @@
-//! Differences from the reference that are accepted, with reasons: `known.txt`.
+//! Differences from the reference that are accepted, with reasons: `known.txt` for Redis, and
+//! `upgrade/corrections.txt` for the previous release.
 
 use std::time::UNIX_EPOCH;
 
 use support::Oracle;
+use support::scenario::{Action, Line};
 use support::script::Step;
 
 /// The part of a command's behavior that may differ.
@@ -33,6 +35,15 @@ pub struct Known {
 }
 
 impl Known {
+    #[must_use]
+    pub fn of(oracle: Oracle) -> Known {
+        let text = match oracle {
+            Oracle::Previous => include_str!("upgrade/corrections.txt"),
+            Oracle::Redis70 | Oracle::Redis88 => include_str!("known.txt"),
+        };
+        Known::read(text, oracle)
+    }
+
     /// The entries that apply to this oracle.
     ///
     /// # Panics
@@ -50,6 +61,18 @@ impl Known {
     #[must_use]
     pub fn covers(&self, step: &Step) -> bool {
         self.covers_part(step, Part::Everything)
+    }
+
+    /// [`Known::covers`] for the arguments of a request.
+    #[must_use]
+    pub fn covers_request<A: AsRef<[u8]>>(&self, args: &[A]) -> bool {
+        self.covers(&Step::once(&Vec::from_iter(args.iter().map(AsRef::as_ref))))
+    }
+
+    /// Removes the covered requests from a scenario.
+    pub fn remove_from(&self, lines: &mut Vec<Line<'_>>) {
+        lines
+            .retain(|it| !matches!(&it.action, Action::Call(_, args) if self.covers_request(args)));
     }
 
     #[must_use]
@@ -93,7 +116,8 @@ fn field<'a>(block: &[&'a str], name: &str) -> Option<&'a str> {
 
 fn entry(block: &[&str]) -> Entry {
     let value = |name: &str| {
-        field(block, name).unwrap_or_else(|| panic!("known.txt: no `{name}:` in {block:?}"))
+        let value = field(block, name).filter(|value| !value.is_empty());
+        value.unwrap_or_else(|| panic!("no `{name}:` in {block:?}"))
     };
     let list = |name: &str| value(name).split(';').map(|line| line.trim().to_string()).collect();
     let part = match field(block, "only in") {
@@ -101,7 +125,7 @@ fn entry(block: &[&str]) -> Entry {
         Some("error text") => Part::ErrorText,
         Some("statistics") => Part::Statistics,
         Some("event order") => Part::EventOrder,
-        Some(other) => panic!("known.txt: `only in: {other}`"),
+        Some(other) => panic!("unknown `only in: {other}` in {block:?}"),
     };
     let because = value("because").to_string();
     Entry { differs: list("differs"), part, because, shown_by: list("shown by") }
@@ -126,5 +150,11 @@ mod tests {
     #[should_panic(expected = "no `because:`")]
     fn an_entry_without_a_reason_is_refused() {
         let _ = Known::read("differs: GET\nshown by: GET a\n", Oracle::Redis88);
+    }
+
+    #[test]
+    #[should_panic(expected = "no `because:`")]
+    fn an_entry_with_an_empty_reason_is_refused() {
+        let _ = Known::read("differs: GET\nbecause:\nshown by: GET a\n", Oracle::Previous);
     }
 }

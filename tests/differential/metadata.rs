@@ -7,7 +7,6 @@ use support::{Client, Oracle, Value, encode};
 
 use crate::differential::pair::Pair;
 use support::grammar;
-use support::script::Step;
 
 /// The names of all commands and subcommands (`object|encoding`) that a server lists.
 pub fn command_list(client: &mut Client) -> impl Iterator<Item = String> {
@@ -35,7 +34,7 @@ fn differences(pair: &Pair, question: &[&str], protocol: &str) -> Vec<String> {
     for name in shared(pair) {
         let mut args = question.to_vec();
         args.push(&name);
-        if is_known(pair, &args) {
+        if pair.known.covers_request(&args) {
             continue;
         }
         let (a, b) = (normal(reference.call(&args)), normal(subject.call(&args)));
@@ -137,13 +136,7 @@ fn first_difference(path: &str, a: &Value, b: &Value, found: &mut Vec<String>) {
     }
 }
 
-/// Whether `known.txt` lists this request.
-fn is_known<A: AsRef<[u8]>>(pair: &Pair, args: &[A]) -> bool {
-    let args: Vec<&[u8]> = args.iter().map(AsRef::as_ref).collect();
-    pair.known.covers(&Step::once(&args))
-}
-
-fn expect_none(what: &str, found: &[String]) {
+pub fn expect_none(what: &str, found: &[String]) {
     let shown: Vec<String> =
         found.iter().take(30).map(|line| line.chars().take(250).collect()).collect();
     assert!(found.is_empty(), "{what}: {} differences\n{}", found.len(), shown.join("\n"));
@@ -189,7 +182,7 @@ fn keys_are_found_in_the_same_places() {
                 questions.push(args);
             }
         }
-        questions.retain(|args| !is_known(&pair, args));
+        questions.retain(|args| !pair.known.covers_request(args));
         // One pipeline, because many round trips are slow on a busy machine.
         let sent: Vec<u8> = questions.iter().flat_map(|args| encode(args)).collect();
         for client in [&mut reference, &mut subject] {

@@ -13,19 +13,21 @@ mod data;
 mod encodings;
 mod gateway;
 mod info_fields;
-mod known;
+pub mod known;
 mod metadata;
 mod pair;
 mod restore;
 mod run;
 mod scripts;
 mod stories;
+mod upgrade;
 mod waiting;
 
 use std::collections::{BTreeMap, HashSet};
 use std::time::{Duration, Instant};
 
 use pair::{Mismatch, Mode, Pair};
+use redpoll::base::tokens;
 use support::script::{self, Generator, Step};
 use support::{Oracle, grammar};
 
@@ -177,17 +179,14 @@ fn check_known_differences(oracle: Oracle) {
     let entries = std::mem::take(&mut pair.known.entries);
     for entry in &entries {
         let args = |line: &String| -> Vec<Vec<u8>> {
-            line.split_whitespace().map(|arg| arg.as_bytes().to_vec()).collect()
+            tokens::split(line.as_bytes()).expect("balanced quotes")
         };
         let as_step = |line: &String| Step { args: args(line), how: script::How::Once };
         let steps: Vec<Step> = entry.shown_by.iter().map(as_step).collect();
         let found = pair.run(&steps, Mode { listens: true, ..Mode::plain(2) });
         let what = &entry.differs;
         let because = &entry.because;
-        assert!(
-            found.is_err(),
-            "differs no longer, take it out of known.txt: {what:?} ({because})"
-        );
+        assert!(found.is_err(), "differs no longer, so remove its entry: {what:?} ({because})");
     }
 }
 

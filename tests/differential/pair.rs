@@ -26,6 +26,9 @@ pub struct Pair {
     pub names: BTreeSet<String>,
 }
 
+/// A function that starts a pair, or skips the test.
+pub type Start = fn(Oracle) -> Option<Pair>;
+
 /// The mismatch text for a subject that does not reply.
 const BROKEN: &str = "the connection broke";
 
@@ -116,7 +119,7 @@ impl Pair {
             reference,
             subject,
             cluster: None,
-            known: Known::read(include_str!("known.txt"), oracle),
+            known: Known::of(oracle),
             coverage: Coverage::default(),
             silent: false,
             names: BTreeSet::new(),
@@ -154,7 +157,7 @@ impl Pair {
     /// Runs a script on both, from empty databases; compares each reply, then all that is stored.
     ///
     /// # Errors
-    /// The first difference that `known.txt` does not explain.
+    /// The first difference that is not [`Known`].
     pub fn run(&mut self, steps: &[Step], mode: Mode) -> Result<(), Mismatch> {
         let found = self.try_run(steps, mode);
         self.silent = found.as_ref().is_err_and(|found| found.subject.starts_with(BROKEN));

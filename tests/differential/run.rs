@@ -192,9 +192,10 @@ impl<'a> Run<'a> {
 
     /// Whether this is a lexicographic range over a skiplist with differing scores. The result is
     /// unspecified, and in Redis it depends on the random skiplist levels.
+    /// Two releases of redpoll must agree on it.
     fn is_unspecified_lex_range(&mut self, step: &Step) -> io::Result<bool> {
         let is_lex = |arg: &Vec<u8>| arg.to_ascii_uppercase().windows(3).any(|part| part == b"LEX");
-        if !step.args.iter().any(is_lex) {
+        if self.oracle == Oracle::Previous || !step.args.iter().any(is_lex) {
             return Ok(false);
         }
         for key in &step.args[1..step.args.len().min(3)] {
@@ -231,7 +232,7 @@ impl<'a> Run<'a> {
                 is_packed(&a) && is_packed(&b)
             })
         };
-        equal(rule(step, passed), reference, subject, packed)
+        equal(rule(self.oracle, step, passed), reference, subject, packed)
     }
 
     /// Waits for equal DBSIZE replies. Expired keys are counted until active expiry deletes them.
@@ -251,7 +252,7 @@ impl<'a> Run<'a> {
             How::WholeScan => a.is_error() == b.is_error(),
             _ => {
                 let [a, b] = &self.comparable(step, [a, b]);
-                self.known.covers(step) || equal(rule(step, passed), a, b, || false)
+                self.known.covers(step) || equal(rule(self.oracle, step, passed), a, b, || false)
             }
         };
         a.len() == b.len()
@@ -260,8 +261,9 @@ impl<'a> Run<'a> {
     }
 
     fn whole_scan(&mut self, step: &Step, a: Value, b: Value) -> io::Result<Option<Replies>> {
+        let has = |option: &[u8]| step.args.iter().any(|arg| arg.eq_ignore_ascii_case(option));
         let size = match step.args[0].to_ascii_uppercase().as_slice() {
-            _ if step.args.iter().any(|arg| arg.eq_ignore_ascii_case(b"NOVALUES")) => 1,
+            _ if has(b"NOVALUES") || has(b"NOSCORES") => 1,
             b"HSCAN" | b"ZSCAN" => 2,
             _ => 1,
         };

@@ -6,9 +6,9 @@ use crate::differential::gateway::{self, Endpoint};
 use crate::differential::pair::Pair;
 
 /// The blocking commands, and the commands that another connection runs meanwhile.
-type Scenario = (&'static [&'static str], &'static [&'static str]);
+pub type Scenario = (&'static [&'static str], &'static [&'static str]);
 
-const LISTS: &[Scenario] = &[
+pub const LISTS: &[Scenario] = &[
     (&["BLPOP l 0"], &["RPUSH l a b"]),
     (&["BRPOP l 0"], &["RPUSH l a b"]),
     (&["BLPOP l 0", "BLPOP l 0", "BRPOP l 0"], &["RPUSH l a b", "RPUSH l c d"]),
@@ -43,7 +43,7 @@ const LISTS: &[Scenario] = &[
 const GROUP: &str = "XREADGROUP GROUP g c BLOCK 0 STREAMS x >";
 
 /// Since Redis 7.2, a woken command runs again as a whole. The stream `x` has the group `g`.
-const RUN_AGAIN: &[Scenario] = &[
+pub const RUN_AGAIN: &[Scenario] = &[
     (&["BLPOP k l m 0"], &["MULTI", "RPUSH m x", "RPUSH l y", "EXEC"]),
     (&["BLPOP k l 0", "BLPOP l 0"], &["MULTI", "RPUSH l 1", "RPUSH k 2", "EXEC"]),
     (&["BLPOP k l 0"], &["SET k v", "RPUSH l a"]),
@@ -83,7 +83,7 @@ fn clients_blocked_through_a_gateway_are_served_as_on_redis() {
     }
 }
 
-fn compare(pair: &Pair, scenarios: &[Scenario]) {
+pub fn compare(pair: &Pair, scenarios: &[Scenario]) {
     for protocol in [2, 3] {
         for scenario in scenarios {
             let [reference, subject] = pair.endpoints().map(|it| play(&it, protocol, scenario));

@@ -1,8 +1,8 @@
 //! Rolling upgrades from an earlier release, and rollbacks to it, under load with the guarantee on.
 //! These are the steps of `docs/operating/upgrading.md`.
 //!
-//! `REDPOLL_OLD_BIN` names that release's binary. `scripts/check --deep upgrade` builds 52ac145 and
-//! e5a946c8, and runs the tests with each.
+//! `REDPOLL_OLD_BIN` names that release's binary. `scripts/check --deep upgrade` builds 52ac145,
+//! e5a946c8 and 0.2.0, and runs the tests with each.
 
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering;

@@ -1,7 +1,6 @@
 //! A rolling upgrade from a release whose gateway has no trunks, and its rollback.
 //!
-//! `REDPOLL_OLD_GATEWAY_BIN` names that release's binary, which `scripts/check --deep upgrade`
-//! builds.
+//! `REDPOLL_PREVIOUS_BIN` names that release's binary, which `scripts/check --deep upgrade` builds.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
@@ -38,9 +37,7 @@ fn switch_all(nodes: &mut [TestServer], program: &str, pushed: &[AtomicI64; 2]) 
 
 #[test]
 fn rolling_upgrade_and_its_rollback_lose_no_request_of_a_gateway_client() {
-    let Ok(old) = std::env::var("REDPOLL_OLD_GATEWAY_BIN") else {
-        return support::skip("needs an earlier release: scripts/check --deep upgrade");
-    };
+    let Some(old) = support::previous_binary() else { return };
     let more =
         ["--shutdown-on-sigterm", "failover", "--appendonly", "yes", "--worker-threads", "1"];
     let mut nodes = gateway::shards(2, &more).nodes;

@@ -1,7 +1,7 @@
 //! Lua scripts and functions on both servers: results, errors, and the conversion of command
 //! replies.
 
-mod random;
+pub mod random;
 
 use std::time::Instant;
 
@@ -12,7 +12,7 @@ use crate::differential::compare::{comparable, equal, rule};
 use crate::differential::gateway::{self, Filter, without_remedies};
 use crate::differential::generator;
 use crate::differential::known::is_left_out;
-use crate::differential::pair::Pair;
+use crate::differential::pair::{Pair, Start};
 use redpoll::base::tokens;
 
 /// The lines of a file without blank lines and comments, and without those for the other oracle.
@@ -34,8 +34,6 @@ fn show(value: &Value) -> String {
     shown
 }
 
-type Start = fn(Oracle) -> Option<Pair>;
-
 /// The pairs that run the listed scripts and commands.
 fn pairs() -> [(&'static str, Start, Oracle); 3] {
     [
@@ -46,7 +44,7 @@ fn pairs() -> [(&'static str, Start, Oracle); 3] {
 }
 
 /// Sends the same commands to both servers and lists the differing replies.
-fn compare(start: Start, oracle: Oracle, commands: &[Vec<Vec<u8>>]) -> Vec<String> {
+pub fn compare(start: Start, oracle: Oracle, commands: &[Vec<Vec<u8>>]) -> Vec<String> {
     let mut found = Vec::new();
     for protocol in ["2", "3"] {
         // Random state and library settings persist, so each protocol gets new servers.
@@ -61,7 +59,9 @@ fn compare(start: Start, oracle: Oracle, commands: &[Vec<Vec<u8>>]) -> Vec<Strin
         {
             let ours = endpoint.call(&mut subject, args).expect("a reply");
             let (theirs, ours) = (show(&reference.call(args)), show(&ours));
-            if oracle.comparable(theirs.clone()) != oracle.comparable(ours.clone()) {
+            let is_corrected = oracle == Oracle::Previous && pair.known.covers_request(args);
+            if !is_corrected && oracle.comparable(theirs.clone()) != oracle.comparable(ours.clone())
+            {
                 let line = args.join(&b' ').escape_ascii().to_string();
                 found.push(format!("{line}\n  reference {theirs}\n  redpoll   {ours}"));
             }
@@ -70,23 +70,36 @@ fn compare(start: Start, oracle: Oracle, commands: &[Vec<Vec<u8>>]) -> Vec<Strin
     found
 }
 
-#[test]
-fn listed_scripts_have_equal_replies() {
+/// An EVAL for each of this oracle's scripts in `lines.txt`.
+pub fn listed_scripts(oracle: Oracle) -> Vec<Vec<Vec<u8>>> {
     let script = |line: &str| line.replace('¶', "\n").into_bytes();
     let command = |line| vec![b"EVAL".to_vec(), script(line), b"0".to_vec()];
+    lines(include_str!("lines.txt"), oracle).map(command).collect()
+}
+
+/// This oracle's requests in `commands.txt`.
+pub fn scripting_commands(oracle: Oracle) -> Vec<Vec<Vec<u8>>> {
+    requests(include_str!("commands.txt"), oracle)
+}
+
+/// This oracle's requests in a file whose arguments are quoted as in a configuration file.
+pub fn requests(text: &str, oracle: Oracle) -> Vec<Vec<Vec<u8>>> {
+    let args = |line: &str| tokens::split(line.as_bytes()).expect("balanced quotes");
+    lines(text, oracle).map(args).collect()
+}
+
+#[test]
+fn listed_scripts_have_equal_replies() {
     for (subject, start, oracle) in pairs() {
-        let commands: Vec<_> = lines(include_str!("lines.txt"), oracle).map(command).collect();
-        let found = compare(start, oracle, &commands);
+        let found = compare(start, oracle, &listed_scripts(oracle));
         assert!(found.is_empty(), "{subject} and {oracle:?}: {}", found.join("\n"));
     }
 }
 
 #[test]
 fn scripting_commands_have_equal_replies() {
-    let args = |line: &str| tokens::split(line.as_bytes()).expect("balanced quotes");
     for (subject, start, oracle) in pairs() {
-        let commands: Vec<_> = lines(include_str!("commands.txt"), oracle).map(args).collect();
-        let found = compare(start, oracle, &commands);
+        let found = compare(start, oracle, &scripting_commands(oracle));
         assert!(found.is_empty(), "{subject} and {oracle:?}: {}", found.join("\n"));
     }
 }
@@ -116,7 +129,7 @@ fn commands_called_from_scripts_have_equal_replies_through_gateways() {
     compare_calls(gateway::on_three_shards(Oracle::newest()), 2);
 }
 
-fn compare_calls(pair: Option<Pair>, scripts: u64) {
+pub fn compare_calls(pair: Option<Pair>, scripts: u64) {
     let Some(mut pair) = pair else { return };
     let mut generator = generator(&pair);
     let mut found = Vec::new();
@@ -148,7 +161,7 @@ fn compare_calls(pair: Option<Pair>, scripts: u64) {
                 .map(|client| client.call(&args))
                 .map(|reply| if pair.tag().is_some() { without_remedies(reply) } else { reply })
                 .map(|reply| comparable(pair.oracle, &pair.known, &step, &reply));
-            if !equal(rule(&step, began.elapsed()), &theirs, &ours, || false) {
+            if !equal(rule(pair.oracle, &step, began.elapsed()), &theirs, &ours, || false) {
                 let line = step.show();
                 found.push(format!("{seed}: {line}\n  reference {theirs}\n  redpoll   {ours}"));
             }

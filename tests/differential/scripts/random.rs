@@ -47,8 +47,8 @@ fn expression(rng: &mut Rng, depth: usize) -> String {
     parts.reduce(|text, part| text + &expression(rng, depth - 1) + &part).expect("a form")
 }
 
-#[test]
-fn random_scripts_have_equal_replies() {
+/// An EVAL for each random script.
+pub fn scripts() -> Vec<Vec<Vec<u8>>> {
     let seed = std::env::var("REDPOLL_DIFF_SEED").map_or(1, |seed| seed.parse().expect("a number"));
     let mut rng = Rng::from_seed(seed);
     let command = |number: usize| {
@@ -58,8 +58,12 @@ fn random_scripts_have_equal_replies() {
         let args = ["EVAL", &script, "2", "string", "hash"].into_iter();
         args.chain(std::iter::repeat_n("5", rng.index(20))).map(Vec::from).collect()
     };
-    let commands: Vec<_> = (0..SCRIPTS).map(command).collect();
+    (0..SCRIPTS).map(command).collect()
+}
+
+#[test]
+fn random_scripts_have_equal_replies() {
     // Redpoll converts fractional Lua numbers to command arguments as Redis 7.0 does.
-    let found = compare(Pair::start_with, Oracle::Redis70, &commands);
+    let found = compare(Pair::start_with, Oracle::Redis70, &scripts());
     assert!(found.is_empty(), "{} differ\n{}", found.len(), found.join("\n"));
 }

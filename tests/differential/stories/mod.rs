@@ -12,7 +12,7 @@ use support::Oracle;
 use support::scenario::{Action, parse, play_concurrently};
 
 use crate::differential::gateway::{self, Endpoint, Filter};
-use crate::differential::pair::Pair;
+use crate::differential::pair::{Pair, Start};
 
 const SCENARIOS: &[(&str, &str)] = &[
     ("transactions", include_str!("transactions.txt")),
@@ -26,12 +26,17 @@ const SCENARIOS: &[(&str, &str)] = &[
 #[test]
 fn scenarios_have_equal_replies() {
     support::run_alone();
+    compare(Oracle::newest(), &[Pair::start_with, gateway::on_replica]);
+}
+
+/// Runs every scenario on each of these kinds of pair.
+pub fn compare(oracle: Oracle, starts: &[Start]) {
     // Scenarios mostly wait, so they run concurrently, each on its own servers.
     let failures: Vec<String> = thread::scope(|scope| {
         let mut all = Vec::new();
-        for start in [Pair::start_with, gateway::on_replica] {
+        for start in starts {
             for story in SCENARIOS {
-                all.push(scope.spawn(move || failure(&start(Oracle::newest())?, *story)));
+                all.push(scope.spawn(move || failure(&start(oracle)?, *story)));
             }
         }
         all.into_iter().filter_map(|one| one.join().expect("a story ends")).collect()
@@ -43,6 +48,9 @@ fn scenarios_have_equal_replies() {
 fn failure(pair: &Pair, (name, story): (&str, &str)) -> Option<String> {
     let [reference, subject] = pair.endpoints();
     let mut lines = parse(pair.oracle, story);
+    if pair.oracle == Oracle::Previous {
+        pair.known.remove_from(&mut lines);
+    }
     let mut filters = BTreeMap::<&str, Filter>::new();
     lines.retain(|line| match &line.action {
         Action::Call(name, args) if subject.is_restricted => {

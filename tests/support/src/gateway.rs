@@ -8,12 +8,18 @@ pub const SECRET: &str = "the-cluster-secret-of-the-gateway-tests";
 #[must_use]
 #[track_caller]
 pub fn node(directives: &[&str]) -> TestServer {
+    let own = own_directives();
+    TestServer::start(&[&own.each_ref().map(String::as_str)[..], directives].concat())
+}
+
+/// The directives that give a node a gateway on a free port.
+#[must_use]
+pub fn own_directives() -> [String; 4] {
     let (name, port) = match tls::is_enabled() {
         true => ("--gateway-tls-port", tls::free_port()),
         false => ("--gateway-port", free_port()),
     };
-    let own = [name, &port.to_string(), "--cluster-secret", SECRET];
-    TestServer::start(&[&own[..], directives].concat())
+    [name, &port.to_string(), "--cluster-secret", SECRET].map(String::from)
 }
 
 /// Like [`shards::start`]: `count` shards of three nodes, with the guarantee.

@@ -1,6 +1,6 @@
-//! The oracle: the Redis version whose behavior redpoll follows, and how its replies compare.
+//! The oracle: the server whose behavior redpoll follows, and how its replies compare.
 
-use crate::{Kind, TestServer, is_usual_reference, start_oracle};
+use crate::{Kind, TestServer, is_usual_reference, previous_binary, start_oracle};
 
 /// Parts of error texts that Redis has reworded since 7.0: the old and the new wording.
 const REWORDED: &[(&str, &str)] = &[
@@ -25,6 +25,8 @@ pub enum Oracle {
     /// The fallback, and the oracle for what redpoll keeps of Redis 7.0.
     Redis70,
     Redis88,
+    /// The previous release of redpoll. No difference in wording or number format is accepted.
+    Previous,
 }
 
 impl Oracle {
@@ -39,11 +41,14 @@ impl Oracle {
         Oracle::Redis70
     }
 
+    /// # Panics
+    /// For [`Oracle::Previous`], which only [`Oracle::start`] can start.
     #[must_use]
     pub fn kind(self) -> Kind {
         match self {
             Oracle::Redis70 => Kind::Redis,
             Oracle::Redis88 => Kind::Redis88,
+            Oracle::Previous => panic!("the previous release is no kind of server"),
         }
     }
 
@@ -53,26 +58,29 @@ impl Oracle {
         match self {
             Oracle::Redis70 => "7.0",
             Oracle::Redis88 => "8.8",
+            Oracle::Previous => "previous",
         }
     }
 
-    /// Starts the server; `None` as for [`start_oracle`].
+    /// Starts the server; `None` as for [`start_oracle`] and [`previous_binary`].
     #[must_use]
     #[track_caller]
     pub fn start(self, directives: &[&str]) -> Option<TestServer> {
         match self {
             Oracle::Redis70 => start_oracle(directives),
             Oracle::Redis88 => Some(TestServer::start_kind(Kind::Redis88, directives)),
+            Oracle::Previous => Some(TestServer::start_program(&previous_binary()?, directives)),
         }
     }
 
     /// A line of a scenario without its prefix `[7.0]` or `[8.8]`; `None` if the prefix names the
-    /// other oracle.
+    /// other oracle. The previous release gets the lines of Redis 8.8.
     #[must_use]
     pub fn select(self, line: &str) -> Option<&str> {
+        let own = if self == Oracle::Previous { Oracle::Redis88 } else { self };
         for oracle in [Oracle::Redis70, Oracle::Redis88] {
             if let Some(rest) = line.strip_prefix(&format!("[{}] ", oracle.version())) {
-                return (oracle == self).then_some(rest);
+                return (oracle == own).then_some(rest);
             }
         }
         Some(line)
@@ -82,6 +90,9 @@ impl Oracle {
     /// in wording.
     #[must_use]
     pub fn comparable(self, reply: String) -> String {
+        if self == Oracle::Previous {
+            return reply;
+        }
         if self == Oracle::Redis88 {
             // Ignore two optional texts: the end of the error for an unknown command, which
             // versions print differently if there are no arguments, and the user flag

@@ -7,10 +7,29 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use crate::server::command_of;
 use crate::{Client, Kind, eventually, skip};
 
+const PREVIOUS_BIN: &str = "REDPOLL_PREVIOUS_BIN";
+
 /// The path of the binary under test.
 #[must_use]
 pub fn binary() -> String {
     command_of(Kind::Redpoll).remove(0)
+}
+
+/// The path of the previous release's binary, which `REDPOLL_PREVIOUS_BIN` names. Without that
+/// variable, the running test is skipped.
+#[must_use]
+pub fn previous_binary() -> Option<String> {
+    let path = std::env::var(PREVIOUS_BIN).ok();
+    if path.is_none() {
+        skip("needs an earlier release: scripts/check --deep upgrade");
+    }
+    path
+}
+
+/// Whether there is a [`previous_binary`]. This does not skip the running test.
+#[must_use]
+pub fn has_previous_binary() -> bool {
+    std::env::var_os(PREVIOUS_BIN).is_some()
 }
 
 /// Whether `unshare` may create these namespaces here. If not, the running test is skipped.

@@ -107,6 +107,19 @@ impl TestServer {
         TestServer::start_wrapped(kind, &[], directives)
     }
 
+    /// [`TestServer::start`] with another redpoll binary.
+    ///
+    /// # Panics
+    /// As [`TestServer::start`].
+    #[must_use]
+    #[track_caller]
+    pub fn start_program(program: &str, directives: &[&str]) -> TestServer {
+        let mut server = TestServer::make(Kind::Redpoll, &[], directives);
+        server.set_program(program);
+        server.launch_with_retry(TestServer::pick_port);
+        server
+    }
+
     /// Starts redpoll through `wrapper`, a command that executes its arguments:
     /// `["sh", "-c", "ulimit -f 100; exec \"$@\"", "sh"]`.
     ///

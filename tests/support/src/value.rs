@@ -145,14 +145,24 @@ impl Value {
             "iids-added",
             "iids-duplicates",
         ];
-        let is_newer = |value: &Value| match value {
-            Value::Bulk(name) => NEWER.iter().any(|known| known.as_bytes() == name),
+        self.masked(&NAMES, &NEWER)
+    }
+
+    /// The reply without points in time and durations, but with all its fields.
+    #[must_use]
+    pub fn without_clock_readings(&self) -> Value {
+        self.masked(&["idle", "inactive"], &[])
+    }
+
+    /// The reply without points in time, the values of the fields `open`, and the fields `newer`.
+    fn masked(&self, open: &[&str], newer: &[&str]) -> Value {
+        let is_among = |names: &[&str], value: &Value| match value {
+            Value::Bulk(name) => names.iter().any(|known| known.as_bytes() == name),
             _ => false,
         };
-        let is_open = |value: &Value| match value {
-            Value::Bulk(name) => NAMES.iter().any(|known| known.as_bytes() == name),
-            _ => false,
-        };
+        let is_newer = |value: &Value| is_among(newer, value);
+        let is_open = |value: &Value| is_among(open, value);
+        let mask = |value: &Value| value.masked(open, newer);
         /// Current Unix times in milliseconds are above this; times in generated scripts are below.
         const RECENT: i64 = 1_000_000_000_000;
         match self {
@@ -166,7 +176,7 @@ impl Value {
                     [Value::Bulk(_), Value::Bulk(_), Value::Int(_), Value::Int(_)]
                 ) =>
             {
-                Value::Array(vec![items[0].clone(), items[1].clone(), items[3].without_times()])
+                Value::Array(vec![items[0].clone(), items[1].clone(), mask(&items[3])])
             }
             Value::Array(items) => {
                 let after_open = |at: usize| at % 2 == 1 && is_open(&items[at - 1]);
@@ -174,13 +184,13 @@ impl Value {
                 let each = |(at, item): (usize, &Value)| match at {
                     _ if is_newer(item) || after_newer(at) => None,
                     _ if after_open(at) => Some(Value::Null),
-                    _ => Some(item.without_times()),
+                    _ => Some(mask(item)),
                 };
                 Value::Array(items.iter().enumerate().filter_map(each).collect())
             }
             Value::Map(pairs) => {
                 let each = |(name, value): &(Value, Value)| {
-                    (name.clone(), if is_open(name) { Value::Null } else { value.without_times() })
+                    (name.clone(), if is_open(name) { Value::Null } else { mask(value) })
                 };
                 let known = pairs.iter().filter(|(name, _)| !is_newer(name));
                 Value::Map(known.map(each).collect())

@@ -1,0 +1,15 @@
+//! Comparisons with the previous release, whose binary `REDPOLL_PREVIOUS_BIN` names.
+//! `scripts/check --deep upgrade` builds it.
+//!
+//! Replies must be equal, including error texts and number formats, except for their random and
+//! timed parts. `corrections.txt` lists the accepted differences; `known.txt` does not apply.
+
+mod listings;
+mod replies;
+
+use support::Oracle;
+
+#[test]
+fn corrected_replies_still_differ() {
+    super::check_known_differences(Oracle::Previous);
+}
