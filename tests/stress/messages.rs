@@ -29,7 +29,7 @@ fn publish(run: &Run, actor: u64) -> u64 {
             format!("PUBLISH channel:{channel} {actor}:{}", numbers[channel])
         };
         let mut lines: Vec<String> = (0..count).map(|_| message()).collect();
-        if count % 4 == 0 {
+        if count.is_multiple_of(4) {
             lines.insert(0, "MULTI".to_owned());
             lines.push("EXEC".to_owned());
         }

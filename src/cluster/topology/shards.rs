@@ -1,4 +1,5 @@
-//! The roles and shards in the node table. A *shard* is a primary with its replicas, which have one shard ID.
+//! The roles and shards in the node table. A *shard* is a primary with its replicas, which have one
+//! shard ID.
 
 use super::node::Node;
 use super::node_table::NodeTable;
