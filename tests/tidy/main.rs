@@ -368,7 +368,8 @@ fn repository_files() -> Vec<String> {
     let directories = ["src", "tests", "benches", "scripts", "docs", "configs", ".ci"];
     let paths = directories.iter().flat_map(|name| files_under(&root().join(name)));
     let relative = |path: PathBuf| path.strip_prefix(root()).expect("inside").display().to_string();
-    let pages = ["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md"].map(String::from);
+    let pages =
+        ["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", "SECURITY.md"].map(String::from);
     paths.map(relative).chain(pages).collect()
 }
 
