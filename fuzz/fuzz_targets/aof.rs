@@ -44,7 +44,8 @@ fn plant() {
 }
 
 libfuzzer_sys::fuzz_target!(init: plant(), |bytes: &[u8]| {
-    if let Ok(manifest) = Manifest::parse(bytes) {
+    // A manifest of comments names no file, and the server adds one before it writes it.
+    if let Some(manifest) = Manifest::parse(bytes).ok().filter(|it| it.parts().next().is_some()) {
         assert_eq!(Manifest::parse(&manifest.encode()).ok(), Some(manifest));
     }
     check(bytes);

@@ -49,6 +49,7 @@ impl Node {
             local_ip: local_ip.clone(),
             is_tls: false,
         };
+        node.step(Input::Loaded { slots: node.machine.table().me().slots.clone() });
         node.step(Input::Tick);
         node.step(Input::Connected {
             node: NODES[peer].0.repeat(40).parse().expect("an ID"),

@@ -38,4 +38,6 @@ fn plant() {
     seeds::plant("certificate", subtrees.map(|it| chain(it).expect("valid parameters")));
 }
 
-libfuzzer_sys::fuzz_target!(init: plant(), |der: &[u8]| _ = exercise_certificates(der));
+libfuzzer_sys::fuzz_target!(init: plant(), |der: &[u8]| {
+    exercise_certificates(der);
+});

@@ -32,7 +32,7 @@ libfuzzer_sys::fuzz_target!(init: plant(), |text: &[u8]| {
         let rewritten = rewrite::rewrite(text, &loaded.settings, &[]);
         let again = load(&rewritten).expect("a rewritten file");
         for setting in TABLE {
-            assert_eq!(setting.show(&again.settings), setting.show(&loaded.settings), "{}", setting.name);
+            assert_eq!(setting.show(&again.settings), setting.show(&loaded.settings), "{}", setting.spec.name);
         }
     }
     if let Some(machine) = load_sentinel(text) {

@@ -28,7 +28,7 @@ fn apply_shared(text: &str) {
     assert_eq!(serde_json::from_str::<Record>(&written).expect("an own record"), record);
     let catalog = &Table::get().catalog;
     let document = &mut record.document;
-    Users::new(catalog).with_entries(&document.user_entries(["default"].into_iter()), catalog);
+    _ = Users::new(catalog).with_entries(&document.user_entries(["default"].into_iter()), catalog);
     swap_settings(&mut redpoll::config::Settings::default(), &document.settings);
     document.set_user("a".to_owned(), None);
     document.compact(&[]);

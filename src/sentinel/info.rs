@@ -6,7 +6,7 @@ use crate::base::{Millis, ReplId};
 
 /// The role that a server reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Role {
+pub enum Role {
     Primary,
     Replica,
 }
@@ -23,7 +23,7 @@ impl Role {
 
 /// The origin and size of a server's dataset.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Dataset {
+pub struct Dataset {
     pub replid: Option<ReplId>,
     /// The replication ID before the latest promotion, and the offset at that promotion.
     pub replid2: Option<ReplId>,
@@ -53,7 +53,7 @@ impl Dataset {
 /// The fields of INFO that a sentinel uses. A missing field has the value for a primary without
 /// replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Info {
+pub struct Info {
     pub run_id: Option<String>,
     pub role: Option<Role>,
     /// The replicas that the server lists.
