@@ -2,8 +2,11 @@
 
 use crate::base::tokens;
 
-/// The maximum length of a line, including its line ending.
-const LINE_MAX: usize = 1024;
+/// The maximum length of a file name.
+const NAME_MAX: usize = 255;
+/// The maximum length of a line, including its line ending. It suffices for a name in which every
+/// byte is escaped as `\xNN`, so that a node can read each manifest that it writes.
+const LINE_MAX: usize = 4 * NAME_MAX + 64;
 /// The fewest tokens in a line: `file NAME seq NUMBER type LETTER`.
 const TOKENS_MIN: usize = 6;
 
@@ -134,6 +137,7 @@ impl Manifest {
             let [key, value] = pair else { continue };
             match key.to_ascii_lowercase().as_slice() {
                 b"file" if value.contains(&b'/') => return Err(Rule::Path),
+                b"file" if value.len() > NAME_MAX => return Err(Rule::LongLine),
                 b"file" => name = Some(value.clone()),
                 b"seq" => seq = leading_number(value),
                 b"type" => letter = value.first().copied(),

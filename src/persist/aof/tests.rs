@@ -126,6 +126,15 @@ fn rule(text: &str) -> Rule {
 }
 
 #[test]
+fn a_manifest_with_the_longest_name_is_read_again() {
+    let line =
+        |len| [b"file ", &vec![0xff; len][..], b" seq 9223372036854775806 type b\n"].concat();
+    let manifest = Manifest::parse(&line(255)).expect("a possible name");
+    assert_eq!(Manifest::parse(&manifest.encode()), Ok(manifest));
+    assert!(Manifest::parse(&line(256)).is_err());
+}
+
+#[test]
 fn manifests_keep_to_the_rules_of_redis() {
     let text = "file a.2.base.rdb seq 2 type b\nfile a.1.incr.aof seq 1 type h\n\
                 file \"a b.2.incr.aof\" seq 2 type i\nfile a.5.incr.aof seq 5 type i\n";
