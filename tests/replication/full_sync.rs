@@ -181,9 +181,9 @@ fn aof_is_recreated_after_async_loading() {
 }
 
 /// Checks whether a primary and its replica keep the RDB files of a full sync.
-fn expect_files(kind: Kind, (save, remove, kept): (&str, &str, bool)) {
+fn expect_files(kind: Kind, setting: &str, (save, remove, kept): (&str, &str, bool)) {
     let has_file = |node: &TestServer| node.directory().join("dump.rdb").exists();
-    let directives = ["--repl-diskless-sync", "no", "--rdb-del-sync-files", remove];
+    let directives = ["--repl-diskless-sync", "no", "--save", "", setting, remove];
     let (primary, replica) = (start(kind, &directives), start(kind, &directives));
     for node in [&primary, &replica] {
         assert!(node.client().call(&["CONFIG", "SET", "save", save]).is_ok());
@@ -207,9 +207,17 @@ fn sync_files_are_deleted_if_persistence_is_off() {
         [("", "yes", false), ("", "no", true), ("3600 1", "yes", true), ("3600 1", "no", true)];
     std::thread::scope(|scope| {
         for kind in [Redis, Redpoll] {
-            cases.into_iter().for_each(|case| _ = scope.spawn(move || expect_files(kind, case)));
+            for case in cases {
+                scope.spawn(move || expect_files(kind, "--rdb-del-sync-files", case));
+            }
         }
     });
+}
+
+/// A node that crashes would load the file, and give its replica those outdated values.
+#[test]
+fn a_cache_that_gives_up_lost_shards_keeps_no_sync_file() {
+    expect_files(Redpoll, "--autopilot-give-up-lost", ("", "yes", false));
 }
 
 #[test]

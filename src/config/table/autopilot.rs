@@ -22,9 +22,9 @@ macro_rules! autopilot {
             autopilot_replace_after: u32 = 300, Int(1..=INT_MAX), AtRuntime + OURS + SHARED;
 
             /// Lets the autopilot of a cache give the slots of a lost shard to empty nodes, without
-            /// the keys. It excludes `appendonly`, `save` points and `min-replicas-to-ack`. The
-            /// node that gives up a shard logs a warning, and counts it in
-            /// `autopilot_shards_given_up` of INFO.
+            /// the keys. It excludes `appendonly`, `save` points and `min-replicas-to-ack`, and
+            /// implies `rdb-del-sync-files`. The node that gives up a shard logs a warning, and
+            /// counts it in `autopilot_shards_given_up` of INFO.
             autopilot_give_up_lost: bool = false, YesNo, AtRuntime + OURS + SHARED;
 
             /// Stops the autopilot of the whole cluster, for work by hand.
@@ -56,6 +56,13 @@ impl Settings {
     #[must_use]
     pub fn gives_up_lost(&self) -> bool {
         self.autopilot_give_up_lost && !self.has_give_up_conflict() && self.has_autopilot()
+    }
+
+    /// Whether a node without save points removes the file of a full sync. A cache that gives up
+    /// lost shards must, or a node would restart with outdated values instead of empty.
+    #[must_use]
+    pub fn removes_sync_files(&self) -> bool {
+        self.rdb_del_sync_files || self.autopilot_give_up_lost
     }
 
     /// The host and port of each seed, or `None` for an invalid one. Commas separate seeds too.

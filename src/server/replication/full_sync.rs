@@ -259,7 +259,7 @@ impl FullSyncs {
             return Ok(file);
         }
         replacement.place(name)?;
-        if settings.rdb_del_sync_files && settings.save.is_empty() && !settings.appendonly {
+        if settings.removes_sync_files() && settings.save.is_empty() && !settings.appendonly {
             tracing::info!("removing the RDB file of the full sync (rdb-del-sync-files)");
             replacement.remove(name);
         }

@@ -85,7 +85,7 @@ impl PrimaryLink {
         data_file::sync_data(&received.file)?;
         received.place(name)?;
         server.aof.has_newer_snapshot.store(true, Ordering::Release);
-        if settings.rdb_del_sync_files && settings.save.is_empty() {
+        if settings.removes_sync_files() && settings.save.is_empty() {
             tracing::info!("removing the RDB file of the full sync (rdb-del-sync-files)");
             received.remove(name);
         }
