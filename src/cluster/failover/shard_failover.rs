@@ -100,7 +100,9 @@ fn obstacle(cx: &Context) -> Option<Obstacle> {
         it.is_me() || cx.now.since(it.gossip.data_received) <= cx.settings.half_timeout()
     };
     let reached = members(cx).filter_map(|id| cx.table.get(id)).filter(is_reached).count();
-    (2 * reached <= members(cx).count()).then_some(Obstacle::Isolated)
+    // A joining replica counts itself too: a candidate's later list may name it, and need its vote.
+    let is_joining = reached > 0 && !cx.is_shard_member(cx.my_id());
+    (2 * (reached + usize::from(is_joining)) <= members(cx).count()).then_some(Obstacle::Isolated)
 }
 
 fn members(cx: &Context) -> impl Iterator<Item = NodeId> {
