@@ -39,6 +39,20 @@ impl Bus {
         }
     }
 
+    /// Repeats an old FAIL message about `id` to a voter that only suspects that node. The voter
+    /// has missed the broadcast, and gossip leaves out a failed node without slots, so it would
+    /// never get enough reports.
+    pub(super) fn repeat_failure(&mut self, cx: &mut Context, id: NodeId, voter: NodeId) {
+        let has_failed_long_ago = |node: &Node| {
+            node.has(NodeFlags::FAIL)
+                && cx.now.since(node.gossip.failed_at) > cx.settings.twice_timeout()
+        };
+        let is_due = |node: &Node| node.slot_count == 0 && has_failed_long_ago(node);
+        if cx.table.me().is_voter() && cx.table.get(id).is_some_and(is_due) {
+            self.send_to(cx, voter, Body::Fail(id));
+        }
+    }
+
     /// Marks this replica's primary as FAIL without failure reports, if another node has its
     /// address and it has timed out. Redis voters never report a node without an address, but they
     /// accept a FAIL message. A replica that reaches no majority may itself be partitioned, and

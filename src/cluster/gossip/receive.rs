@@ -169,6 +169,9 @@ impl Bus {
                 self.add_gossiped_node(cx, entry, tls);
             } else if is_voter && sender != entry.node {
                 failure::report_failure(cx, entry.node, sender);
+                if !entry.flags.contains(NodeFlags::FAIL) {
+                    self.repeat_failure(cx, entry.node, sender);
+                }
                 if let Some(majority) = majority {
                     self.try_fail(cx, entry.node, majority);
                 }
