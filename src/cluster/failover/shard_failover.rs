@@ -39,6 +39,16 @@ pub struct ShardFailover {
 }
 
 impl ShardFailover {
+    /// Handles a member's vote request. A candidate reaches a majority of its list, so this replica
+    /// is not isolated, although its own list may be too old to show that. It marks its silent
+    /// primary as FAIL, or it would refuse the vote for good.
+    pub fn on_vote_request(cx: &mut Context) {
+        let is_isolated = obstacle(cx) == Some(Obstacle::Isolated);
+        if let Some(primary) = failing_primary(cx).filter(|_| is_isolated) {
+            failure::fail_without_quorum(cx, primary);
+        }
+    }
+
     /// Marks the primary as FAIL if shard votes alone may replace it, or logs the obstacle. The
     /// cron calls this.
     pub fn tick(&mut self, cx: &mut Context, bus: &mut Bus) {
@@ -100,9 +110,7 @@ fn obstacle(cx: &Context) -> Option<Obstacle> {
         it.is_me() || cx.now.since(it.gossip.data_received) <= cx.settings.half_timeout()
     };
     let reached = members(cx).filter_map(|id| cx.table.get(id)).filter(is_reached).count();
-    // A joining replica counts itself too: a candidate's later list may name it, and need its vote.
-    let is_joining = reached > 0 && !cx.is_shard_member(cx.my_id());
-    (2 * (reached + usize::from(is_joining)) <= members(cx).count()).then_some(Obstacle::Isolated)
+    (2 * reached <= members(cx).count()).then_some(Obstacle::Isolated)
 }
 
 fn members(cx: &Context) -> impl Iterator<Item = NodeId> {

@@ -4,6 +4,7 @@ use tracing::warn;
 
 use super::Machine;
 use crate::base::{Millis, NodeId};
+use crate::cluster::failover::ShardFailover;
 use crate::cluster::io::{Action, Input};
 use crate::cluster::link::LinkId;
 use crate::cluster::shard_bridge::{leaving, messages};
@@ -114,6 +115,10 @@ impl Machine {
         let from = node.id;
         if messages::shows_missed_slots(&self.cx, node, &message) {
             self.follow_leader(from);
+        }
+        let is_vote_request = matches!(message.kind, shard::MessageKind::RequestVote { .. });
+        if is_vote_request && self.cx.table.me().primary != Some(from) {
+            ShardFailover::on_vote_request(&mut self.cx);
         }
         self.cx.send_to_member(shard::Input::Received { from, message });
     }
