@@ -14,16 +14,19 @@ use crate::base::{Millis, Slot, SlotSet};
 /// operator can help.
 pub(super) fn plan(inventory: &Inventory<'_>, node_timeout: Millis) -> Option<Plan> {
     let is_allowed = |node: &Status| node.local.gives_up_lost && !node.local.is_paused;
-    if !inventory.poll.all().all(is_allowed) || !has_majority(inventory) {
+    let sender = sender(inventory)?;
+    if !inventory.poll.all().all(is_allowed) || !has_majority(inventory, sender) {
         return None;
     }
     let plans = inventory.shards().filter_map(|shard| of_shard(inventory, shard, node_timeout));
     let plan = plans.min_by_key(|it| it.order.is_none()).or_else(|| of_unowned(inventory))?;
+    // A source that awaits a lost target takes its slots back once that target is forgotten. That
+    // happens only after this step.
+    let moves_slots = |it: &Status| it.is_migrating && !it.awaits_target && !it.me.is_replica;
     let is_settled = inventory.members.iter().all(|it| it.live.is_some() || it.entry.is_failing)
-        && !inventory.live().any(|it| it.is_migrating && !it.me.is_replica);
-    let sender = sender(inventory)?;
+        && !inventory.live().any(moves_slots);
     let is_sender = sender.me.id == inventory.me.me.id;
-    // The sender's table may show no majority. This node must not report a step that never comes.
+    // The sender may reach fewer nodes. This node must not report a step that never comes.
     if !is_sender && sender.local.verdict.state == State::Blocked {
         return None;
     }
@@ -32,11 +35,18 @@ pub(super) fn plan(inventory: &Inventory<'_>, node_timeout: Millis) -> Option<Pl
 
 /// Whether this node is on the side of a majority of the primaries. A primary whose name another
 /// node has taken counts for that node's side.
-fn has_majority(inventory: &Inventory<'_>) -> bool {
-    let owners = || inventory.members.iter().filter(|member| !member.entry.slots.is_empty());
+///
+/// A new node has not heard of the slots of primaries that were lost before it joined. So the
+/// owners in the table of `sender` count too.
+fn has_majority(inventory: &Inventory<'_>, sender: &Status) -> bool {
+    let has_slots = |entry: &Entry| !entry.slots.is_empty();
+    let is_owner = |member: &&Member<'_>| {
+        has_slots(member.entry)
+            || (member.live.is_none() && sender.entry(member.entry.id).is_some_and(has_slots))
+    };
+    let owners = || inventory.members.iter().filter(is_owner);
     let present = owners().filter(|member| member.live.is_some() || member.is_displaced).count();
-    // A new node has not heard of the primaries that were lost before it joined.
-    let knows_all = inventory.me.owned_slot_count() == Slot::COUNT;
+    let knows_all = sender.owned_slot_count() == Slot::COUNT;
     2 * present > owners().count() && (knows_all || has_all_nodes(inventory))
 }
 

@@ -250,6 +250,12 @@ fn unsettled(inventory: &Inventory<'_>) -> Option<Verdict> {
     if let Some(node) = inventory.live().find(|node| node.is_migrating && node.me.primary.is_none())
     {
         let name = node.me.name();
+        if node.awaits_target {
+            return Some(State::Blocked.because(format!(
+                "{name} has granted slots to a shard that does not answer: start that shard's \
+                 nodes, or run `redpoll cluster check` for the ways to go on without them"
+            )));
+        }
         let command = "`redpoll cluster migrations`";
         return Some(State::Working.because(format!("{name} is migrating slots; see {command}")));
     }

@@ -190,6 +190,8 @@ pub struct Status {
     pub membership: Option<Membership>,
     /// An atomic migration from or to this node is unfinished.
     pub is_migrating: bool,
+    /// Each unfinished migration has granted its slots, and the target has not answered in time.
+    pub awaits_target: bool,
     /// Why the latest migration has failed.
     pub migration_failure: Option<String>,
     /// A slot is MIGRATING or IMPORTING, or two shards claim it.
@@ -204,6 +206,8 @@ impl Status {
         let jobs = machine.jobs();
         let others = table.iter().filter(|node| !node.is_me() && !node.is_handshake());
         let failed = jobs.iter().next().filter(|job| job.stage == Stage::Failed);
+        let unfinished = || jobs.iter().filter(|job| !job.stage.is_over());
+        let is_migrating = unfinished().next().is_some();
         let mut status = Status {
             me: Entry::of(table.me()),
             others: others.map(Entry::of).collect(),
@@ -214,7 +218,8 @@ impl Status {
             refuses_failover: table.me().has(NodeFlags::NOFAILOVER),
             is_down: !machine.is_ok(),
             membership: machine.shard_report().map(Membership::of),
-            is_migrating: jobs.iter().any(|job| !job.stage.is_over()),
+            is_migrating,
+            awaits_target: is_migrating && unfinished().all(|job| job.stage == Stage::Unsettled),
             migration_failure: failed.map(|job| job.message.clone()),
             has_open_slots: table.me().is_primary()
                 && !(table.open().migrating.is_empty()

@@ -39,9 +39,10 @@ pub struct ShardFailover {
 }
 
 impl ShardFailover {
-    /// Handles a member's vote request. A candidate reaches a majority of its list, so this replica
-    /// is not isolated, although its own list may be too old to show that. It marks its silent
-    /// primary as FAIL, or it would refuse the vote for good.
+    /// Handles a member's unforced vote request. Such a candidate reaches a majority of its list,
+    /// so this replica is not isolated, although its own list may be too old to show that. It marks
+    /// its silent primary as FAIL, or it would refuse the vote for good. It need not wait first,
+    /// because the candidate has already raised the term.
     pub fn on_vote_request(cx: &mut Context) {
         let is_isolated = obstacle(cx) == Some(Obstacle::Isolated);
         if let Some(primary) = failing_primary(cx).filter(|_| is_isolated) {

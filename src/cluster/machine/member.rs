@@ -116,8 +116,9 @@ impl Machine {
         if messages::shows_missed_slots(&self.cx, node, &message) {
             self.follow_leader(from);
         }
-        let is_vote_request = matches!(message.kind, shard::MessageKind::RequestVote { .. });
-        if is_vote_request && self.cx.table.me().primary != Some(from) {
+        let is_unforced_request =
+            matches!(message.kind, shard::MessageKind::RequestVote { is_forced: false, .. });
+        if is_unforced_request && self.cx.table.me().primary != Some(from) {
             ShardFailover::on_vote_request(&mut self.cx);
         }
         self.cx.send_to_member(shard::Input::Received { from, message });
