@@ -35,6 +35,9 @@ pub(super) struct Shard<'a> {
     pub slots: usize,
     /// Other shards serve all slots, so any keys here are left from an earlier shard or migration.
     pub is_redundant: bool,
+    /// The primary is lost. That includes a failed one that only its replica knows: gossip does not
+    /// spread a node without an address.
+    pub is_orphaned: bool,
 }
 
 impl<'a> Shard<'a> {
@@ -72,7 +75,7 @@ impl<'a> Shard<'a> {
 
     /// Whether the shard has no slots or keys, and is not about to get any.
     pub fn is_unused(&self) -> bool {
-        let is_obsolete = self.is_redundant && self.primary.is_lost;
+        let is_obsolete = self.is_redundant && self.is_orphaned;
         let mut live = self.members.iter().filter_map(|member| member.live);
         self.slots == 0 && live.all(|it| is_obsolete || !(it.is_migrating || it.local.has_keys))
     }
@@ -204,11 +207,16 @@ fn shards<'a>(members: &[Member<'a>]) -> Vec<Shard<'a>> {
     let live = members.iter().filter_map(|member| member.live);
     let steady = live.filter(|it| !it.is_migrating && !it.has_open_slots && !it.lacks_quorum());
     let is_covered = steady.map(|it| it.me.slot_count()).sum::<usize>() == Slot::COUNT;
+    let follows_unknown_failed_node = |node: &Status| {
+        let primary = node.me.primary.and_then(|id| node.entry(id));
+        primary.is_some_and(|it| it.is_failing && !by_id.contains_key(&it.id))
+    };
     let shard = |&(id, primary): &(NodeId, Member<'a>)| Shard {
         primary,
         members: heads.iter().filter(|it| it.0 == id).map(|it| it.1).collect(),
         slots: primary.entry.slot_count(),
         is_redundant: primary.entry.slots.is_empty() && is_covered,
+        is_orphaned: primary.is_lost || primary.live.is_some_and(follows_unknown_failed_node),
     };
     heads.iter().filter(|(head, member)| *head == member.entry.id).map(shard).collect()
 }

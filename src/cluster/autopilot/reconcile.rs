@@ -372,7 +372,7 @@ fn replace_surplus_primary(inventory: &Inventory<'_>) -> Option<Plan> {
 
 /// Detaches a surplus replica from a lost primary without slots, which can then be forgotten.
 fn release_orphan(inventory: &Inventory<'_>) -> Option<Plan> {
-    let orphaned = inventory.others.iter().filter(|it| it.primary.is_lost && it.is_unused());
+    let orphaned = inventory.others.iter().filter(|it| it.is_orphaned && it.is_unused());
     let node = orphaned.flat_map(|it| &it.members).find_map(|member| member.live)?;
     let doing = format!("detaching {} from its lost primary", node.me.name());
     Some(Plan::step(node, Step::Leave, doing))
