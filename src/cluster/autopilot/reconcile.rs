@@ -94,17 +94,23 @@ fn add_replica(inventory: &Inventory<'_>) -> Option<Plan> {
 
 /// Attaches a replica to its shard's primary again if the replica cannot recover by itself: it
 /// replicates from a lost node, or a fault during a role change has made it refuse the primary's
-/// log.
+/// log. In that case it drops its keys, so no shard may need them.
 fn rejoin(inventory: &Inventory<'_>) -> Option<Plan> {
     let is_listed = |node: &Status| {
         let owners = inventory.live().filter(|it| !it.me.slots.is_empty());
         owners.flat_map(|it| &it.membership).any(|it| it.listed.contains(&node.me.id))
     };
+    // The leader of the replica's own group has every write that the group has acknowledged.
+    let has_own_leader = |node: &Status| {
+        let group = |it: &Status| it.membership.as_ref()?.group.clone();
+        let mut leaders = inventory.live().filter(|it| it.is_leader());
+        leaders.any(|it| group(it).is_some_and(|id| Some(id) == group(node)))
+    };
     inventory.shards().filter(|it| it.primary.live.is_some()).find_map(|shard| {
         let is_lost = |id| shard.members.iter().any(|it| it.is_lost && it.entry.id == id);
         let mut live = shard.members.iter().filter_map(|member| member.live);
         let foreign = shard.foreign_replica().filter(|node| match node.local.has_keys {
-            true => shard.is_redundant && !is_listed(node),
+            true => (shard.is_redundant || has_own_leader(node)) && !is_listed(node),
             false => shard.slots == 0 || inventory.is_forming(),
         });
         Some(replicate(live.find(|it| it.me.primary.is_some_and(is_lost)).or(foreign)?, shard))

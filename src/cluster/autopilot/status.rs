@@ -139,6 +139,8 @@ pub struct Local {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Membership {
+    /// The ID of the node's group, if it has an active one.
+    pub group: Option<String>,
     pub members: BTreeSet<NodeId>,
     /// The members, and during a change those of the next list too.
     pub listed: BTreeSet<NodeId>,
@@ -152,6 +154,7 @@ impl Membership {
     fn of(report: &shard::Report) -> Membership {
         let problem = report.problem.as_ref();
         Membership {
+            group: report.group.map(|id| id.to_string()),
             members: report.members.iter().copied().collect(),
             listed: report.listed.clone(),
             problem: problem.map(|it| format!("{}; {}", it.reason(), it.remedy(true))),
@@ -289,6 +292,12 @@ impl Status {
     #[must_use]
     pub fn is_empty(&self) -> bool {
         !self.local.has_keys && self.entries().all(|entry| entry.slots.is_empty())
+    }
+
+    /// Whether this node is a primary with slots whose durability guarantee is in force.
+    pub(super) fn is_leader(&self) -> bool {
+        let is_in_force = self.membership.as_ref().is_some_and(|it| it.problem.is_none());
+        is_in_force && self.has_lease && !self.me.slots.is_empty()
     }
 
     pub(super) fn lacks_quorum(&self) -> bool {

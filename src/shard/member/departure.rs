@@ -14,8 +14,8 @@ use super::{Departure, Member, Output, Reason, State, Upstream};
 use crate::base::{Millis, NodeId};
 use crate::shard::group::LOST_MAX;
 use crate::shard::{
-    Exit, FormerGroup, HardState, JointMembership, Log, LogPosition, Membership, MessageKind,
-    ShardMessage, Term,
+    Exit, FormerGroup, Group, HardState, JointMembership, Log, LogPosition, Membership,
+    MessageKind, ShardMessage, Term,
 };
 
 /// A leader forgets a request to leave that has not been repeated for this long.
@@ -46,20 +46,25 @@ impl Member {
     /// node records even a group that was only proposed here, because nothing else would tell a
     /// deposed primary of the end.
     pub(super) fn exit_group(&mut self, exit: Exit) {
-        let HardState { group, voted_term, .. } = &mut self.hard_state;
-        if let Some(group) = group.active() {
+        if let Some(group) = self.hard_state.group.active() {
             tracing::info!(%group, %exit, "no longer part of the shard's group");
-        } else if let Some(id) = group.id()
-            && exit == Exit::Ended
-            && !self.environment.is_cluster
-        {
-            group.remember(FormerGroup { id, exit, voted_term: *voted_term });
+        } else if exit == Exit::Ended && !self.environment.is_cluster {
+            self.end_proposed_group();
         }
         self.hard_state.leave(exit);
         self.seen.generation = 0;
         self.seen.log_generation = 0;
         self.has_foreign_primary = false;
         self.ended_by = None;
+    }
+
+    /// Records the end of a group that is only proposed here. A deposed primary may have activated
+    /// it, and refuses every other group until it learns of the end.
+    pub(super) fn end_proposed_group(&mut self) {
+        let HardState { group, voted_term, .. } = &mut self.hard_state;
+        if let Some(Group { id, .. }) = group.current.take_if(|it| !it.is_active) {
+            group.remember(FormerGroup { id, exit: Exit::Ended, voted_term: *voted_term });
+        }
     }
 
     /// Handles the entry that ends the guarantee.

@@ -91,6 +91,7 @@ impl Member {
         leadership.proposal_end = entry.group.and(leadership.proposal_end.or(Some(end)));
         if entry.lists.is_off() {
             // From now on, the node that the cluster elects needs no shard votes.
+            self.end_proposed_group();
             self.end_group();
             // A replica without this entry is still in the ended group, and drops the messages of
             // the next one. It could not vote there, so it must not be on the first member list.
