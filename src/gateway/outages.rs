@@ -72,3 +72,23 @@ impl Outages {
         self.by_node.keys().flatten().copied()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::Rng;
+
+    #[test]
+    fn answer_ends_the_outage_of_its_node_and_of_no_other() {
+        let mut rng = Rng::from_seed(1);
+        let [answering, silent] = [(); 2].map(|()| NodeId::random(&mut rng));
+        let settings = Settings::default();
+        let now = settings.outage_timeout();
+        let mut outages = Outages::default();
+        outages.confirm(Some(answering), Millis::ZERO, now);
+        outages.confirm(Some(silent), Millis::ZERO, now);
+        outages.end(answering);
+        assert_eq!(outages.time_left(Some(answering), &settings, now), settings.outage_timeout());
+        assert_eq!(outages.time_left(Some(silent), &settings, now), Millis::ZERO);
+    }
+}

@@ -61,16 +61,31 @@ fn primary_with_a_full_disk_hands_over_and_says_why() {
     fleet.wait_for_shape(1, 2);
 }
 
-#[test]
-fn fix_gives_the_slots_of_a_single_shard_to_one_node() {
-    let single = ["--cluster-enabled", "yes", "--cluster-single-shard", "yes"];
-    let nodes = [(); 2].map(|()| TestServer::start(&single));
-    nodes[0].client().check(&format!("CLUSTER MEET 127.0.0.1 {} => +OK", nodes[1].port()));
-    let has_met = |node| field(node, "cluster_known_nodes") == "2";
+/// Runs `fix` on empty primaries that know each other, and returns how many of them get slots.
+fn owners_after_fix(count: usize, directives: &str) -> usize {
+    let directives = format!("--cluster-enabled yes {directives}");
+    let directives: Vec<_> = directives.split_whitespace().collect();
+    let nodes: Vec<_> = (0..count).map(|_| TestServer::start(&directives)).collect();
+    for node in &nodes[1..] {
+        nodes[0].client().check(&format!("CLUSTER MEET 127.0.0.1 {} => +OK", node.port()));
+    }
+    let has_met = |node| field(node, "cluster_known_nodes") == count.to_string();
     let is_listed =
         |node: &TestServer| !node.client().run("CLUSTER NODES").text().contains("handshake");
     eventually("they have met", || nodes.iter().all(|it| has_met(it) && is_listed(it)));
     let (is_ok, output) = tool(&format!("fix --yes {}", nodes[0].address()));
     assert!(is_ok, "{output}");
-    assert_eq!(nodes[0].client().run("CLUSTER SLOTS").items().len(), 1);
+    field(&nodes[0], "cluster_size").parse().expect("a number")
+}
+
+#[test]
+fn fix_gives_the_slots_to_as_many_primaries_as_the_settings_declare() {
+    assert_eq!(owners_after_fix(2, "--cluster-single-shard yes"), 1);
+    let shape = "--autopilot-shards 3 --autopilot-replicas 0";
+    let paused = format!(
+        "--cluster-secret {} --autopilot-seeds 127.0.0.1 --autopilot-paused yes",
+        gateway::SECRET
+    );
+    assert_eq!(owners_after_fix(4, &format!("{shape} {paused}")), 3);
+    assert_eq!(owners_after_fix(4, shape), 4, "a shape without seeds declares nothing");
 }

@@ -204,3 +204,22 @@ fn local_change_lasts_until_the_cluster_changes_the_same_entry() {
     client.check("CONFIG SET hz 30 => +OK\nACL UNSET bob nobody => 1");
     check_all(&fleet, "CONFIG GET hz => 30\nAUTH ann p => WRONGPASS\nAUTH bob old => +OK");
 }
+
+#[test]
+fn local_deletion_survives_a_restart_and_an_unrelated_change() {
+    let mut fleet = formed("");
+    fleet.client().check("ACL SETUSER ann on >p => +OK");
+    fleet.nodes[0].client().check("ACL DELUSER ann => 1");
+    let file = fleet.nodes[0].directory().join("nodes.conf.shared");
+    let is_saved = || std::fs::read_to_string(&file).is_ok_and(|it| it.contains("deleted_here"));
+    eventually("the deletion is saved", is_saved);
+    fleet.nodes[0].kill();
+    fleet.nodes[0].restart();
+    wait_until_serving(&fleet);
+    eventually("it is changed", || fleet.client().run("ACL SETUSER bob resetpass >new").is_ok());
+    fleet.nodes[0].client().check(
+        "AUTH ann p => WRONGPASS
+         INFO autopilot => shared_local_changes:ann",
+    );
+    fleet.nodes[1].client().check("AUTH ann p => +OK");
+}

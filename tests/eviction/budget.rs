@@ -53,6 +53,7 @@ fn slow_full_sync_slows_writers_and_finishes() {
     });
     assert_eq!(info_number(&primary, "sync_full"), 1);
     assert!(primary.log().contains("memory budget: slowing writers"));
+    assert!(info_number(&primary, "memory_budget_write_slowdowns") > 0);
 }
 
 #[test]
@@ -91,6 +92,28 @@ fn abandoned_save_is_retried_without_misconf() {
         server.log().contains("DB saved on disk")
     });
     assert!(client.call(&["CONFIG", "SET", "save", ""]).is_ok());
+}
+
+#[test]
+fn load_near_the_limit_continues_only_within_maxmemory() {
+    let primary = TestServer::start(&["--repl-diskless-sync-delay", "0"]);
+    let mut client = primary.client();
+    (0..40).for_each(|round| write(&mut client, round));
+    let maxmemory = info_number(&primary, "used_memory") + 2 * MIB;
+    let limit = (maxmemory + 2 * MIB + 1).to_string();
+    let replica = |maxmemory: u64| {
+        let directives =
+            format!("--replicaof 127.0.0.1 {} --maxmemory {maxmemory}", primary.port());
+        containers::start("memory.max", &limit, &directives.split(' ').collect::<Vec<_>>())
+    };
+    let unlimited = replica(0);
+    eventually("it stops loading", || unlimited.log().contains("does not fit"));
+    drop(unlimited);
+    let cache = replica(maxmemory);
+    eventually("it is in sync", || {
+        assert!(!cache.log().contains("does not fit"));
+        field(&cache, "master_link_status") == "up"
+    });
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! Slots that move into a full cache.
 
+use std::ops::Range;
+
 use support::shards::info_number;
 use support::{Client, TestCluster, call_pipelined, eventually};
 
@@ -10,8 +12,8 @@ fn key(at: usize) -> String {
     format!("{{b}}{at}")
 }
 
-fn append_to_all(client: &mut Client, text: &str) {
-    let keys: Vec<_> = (0..KEYS).map(key).collect();
+fn append_to_all(client: &mut Client, keys: Range<usize>, text: &str) {
+    let keys: Vec<_> = keys.map(key).collect();
     let requests = keys.iter().map(|key| vec![b"APPEND", key.as_bytes(), text.as_bytes()]);
     call_pipelined(client, &requests.collect::<Vec<_>>());
 }
@@ -22,15 +24,21 @@ fn import_larger_than_maxmemory_evicts_and_leaves_no_partial_value() {
         let nodes = TestCluster::start(2).nodes;
         let (mut source, mut target) = (nodes[0].client(), nodes[1].client());
         target.check(&format!("CONFIG SET maxmemory 8mb maxmemory-policy {policy} => +OK"));
-        append_to_all(&mut source, &"v".repeat(8000));
+        append_to_all(&mut source, 0..KEYS, &"v".repeat(8000));
         source.check("CONFIG SET cluster-migration-max-rate 8mb => +OK");
         let id = target.run("CLUSTER MYID").text();
         source.check(&format!("CLUSTER MIGRATESLOTS SLOTSRANGE 3300 3300 NODE {id} => +OK"));
         eventually("the target evicts", || info_number(&nodes[1], "evicted_keys") > 0);
         // These reach the target after the snapshot, when it has evicted most of their keys.
-        append_to_all(&mut source, "+");
+        append_to_all(&mut source, 0..KEYS, "+");
+        // A key that takes the value of an evicted one counts as evicted too.
+        let renames = (0..KEYS).map(|at| [key(at), key(KEYS + at)]).collect::<Vec<_>>();
+        let requests =
+            renames.iter().map(|[old, new]| vec![b"RENAME", old.as_bytes(), new.as_bytes()]);
+        call_pipelined(&mut source, &requests.collect::<Vec<_>>());
+        append_to_all(&mut source, KEYS..2 * KEYS, "+");
         eventually("the slot has moved", || !target.run("EXISTS b").is_error());
-        let lengths = (0..KEYS).map(|at| target.call(&["STRLEN", &key(at)]).int());
+        let lengths = (0..2 * KEYS).map(|at| target.call(&["STRLEN", &key(at)]).int());
         let kept: Vec<_> = lengths.filter(|len| *len > 0).collect();
         assert!(kept.len() > 100 && kept.iter().all(|len| *len >= 8000), "{policy}: {kept:?}");
     }

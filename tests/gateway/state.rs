@@ -233,6 +233,28 @@ fn wait_counts_no_replica_for_a_write_that_needed_none() {
 }
 
 #[test]
+fn wait_counts_no_replica_for_a_write_that_was_not_acknowledged() {
+    let nodes = gateway::shards(1, SINGLE).nodes;
+    on_all(&nodes, "ACL SETUSER app on >secret ~* +@all");
+    let mut client = client(&nodes[2]);
+    client.check("SET k v => +OK");
+    nodes[0].client().check("CONFIG SET min-replicas-ack-timeout 100 => +OK");
+    for replica in &nodes[1..] {
+        replica.client().check("CONFIG SET primaryuser nobody primaryauth wrong => +OK");
+    }
+    nodes[0].client().check("CLIENT KILL TYPE replica => 2");
+    client.check("SET k w => -NOACK");
+    for replica in &nodes[1..] {
+        assert!(
+            replica.client().call(&["CONFIG", "SET", "primaryuser", "", "primaryauth", ""]).is_ok()
+        );
+    }
+    eventually("the replicas are back", || nodes[0].client().run("SET other v").is_ok());
+    // A change of the user closes the link, so the gateway can no longer ask for that write.
+    client.check("AUTH app secret => +OK\nWAIT 1 100 => (integer) 0");
+}
+
+#[test]
 fn requests_run_although_their_client_has_left() {
     let nodes = gateway::primaries(&[]).nodes;
     // None of these requests blocks.

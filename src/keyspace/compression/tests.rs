@@ -93,6 +93,21 @@ fn dictionary_is_replaced_only_by_a_clearly_better_one() {
 }
 
 #[test]
+fn forced_compression_learns_from_the_values_of_each_tick() {
+    let compressor = Compressor::default();
+    let mut rng = Rng::from_seed(3);
+    compressor.compress_everything();
+    // The first values use up the initial credit, so the later ones need a grant.
+    for (kind, count) in [(1, SAMPLE_BYTES / 500 + 1), (2, 20), (3, 20)] {
+        (0..count).for_each(|_| drop(entry(&compressor, &text(kind, 500, &mut rng))));
+        compressor.tick(Millis(100));
+        let value = text(kind, 500, &mut rng);
+        let compressed = compressor.compress(&NewStr::Bytes(&value)).expect("it is forced");
+        assert!(compressed.view().stored().len() < 250, "kind {kind}");
+    }
+}
+
+#[test]
 fn dictionary_lives_as_long_as_one_of_its_values() {
     let compressor = Compressor::default();
     let mut rng = Rng::from_seed(3);

@@ -255,3 +255,24 @@ fn grant(inner: &mut Inner, available: u64, now: Millis) -> Vec<Arc<WriteTurn>> 
     });
     turns
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::state::clients::client::Origin;
+
+    #[test]
+    fn writer_that_need_not_wait_clears_the_flag_unless_the_budget_slows_writers() {
+        let client = Arc::new(ClientShared::new(1, Origin::here(), Millis::ZERO));
+        let estimate = Estimate { request: 10, excess: None };
+        for credit in [None, Some(Credit { earned: 100, burst: 100 })] {
+            let log = Log::default();
+            let queue = WriterQueue::default();
+            queue.pace(&log, credit, Millis::ZERO);
+            // An append can set the flag just after the limit has advanced.
+            log.set_limit(None, true);
+            assert!(queue.enter(&log, &client, estimate, Millis::ZERO).is_none());
+            assert_eq!(log.is_at_limit(), credit.is_some());
+        }
+    }
+}

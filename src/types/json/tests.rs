@@ -250,6 +250,28 @@ fn repeated_name_is_found_among_few_and_many_and_in_any_spelling() {
 }
 
 #[test]
+fn every_escape_gets_its_shortest_form() {
+    let kept = r#"\"\\\b\f\n\r\t\u0001"#;
+    let text = format!(r#""{kept}\/\u002f\u000a\u0041\ud83d\ude00""#);
+    assert_eq!(minimal(&text), Ok(format!(r#""{kept}//\nA😀""#)));
+}
+
+#[test]
+fn defragmentation_reaches_every_part_of_a_split_document() {
+    let array = |len: usize| Value::from_iter(0..len);
+    let object = |len: usize| Value::from_iter((0..len).map(|it| (format!("n{it}"), it)));
+    let moved = |value: Value| {
+        let mut root = Node::new(JsonRef::Text(value.to_string().as_bytes()));
+        let mut defrag = Defrag::moving_everything(usize::MAX);
+        assert_eq!(root.defragment(0, &mut defrag), 0);
+        defrag.hits
+    };
+    // Each part has its own allocation, so ten times the values need many more moves.
+    assert!(moved(array(100_000)) > 5 * moved(array(10_000)));
+    assert!(moved(object(100_000)) > 5 * moved(object(10_000)));
+}
+
+#[test]
 fn only_a_stored_value_may_have_what_valkey_allows() {
     let nested = |depth: usize| ["[".repeat(depth), "]".repeat(depth)].concat().into_bytes();
     assert!(Json::parse(&nested(DEPTH_MAX)).is_ok());

@@ -158,6 +158,7 @@ impl Trunks {
             .borrow_mut()
             .retain(|&id, it| matches!(it, Dial::Running) || layout.node(id).is_some());
         for outgoing in self.open.borrow().iter() {
+            debug_assert!(Rc::strong_count(outgoing) > 1, "an open trunk has a task");
             let mut trunk = outgoing.trunk.borrow_mut();
             trunk.flush();
             outgoing.silent_ticks.update(|ticks| ticks.saturating_add(1));

@@ -207,6 +207,17 @@ mod tests {
     }
 
     #[test]
+    fn time_left_follows_the_speed_of_the_current_snapshot() {
+        let mut governor = Governor::default();
+        let mut left = |seconds, done| {
+            let seen = Observation { snapshot: Some((done, 100)), ..Default::default() };
+            governor.follow_snapshot(Millis::from_secs(seconds), &seen).0 / 1000
+        };
+        assert_eq!([left(0, 0), left(10, 10), left(20, 50), left(30, 50)], [0, 90, 20, 30]);
+        assert_eq!([left(40, 1), left(41, 20)], [0, 4], "fewer keys mean a new snapshot");
+    }
+
+    #[test]
     fn extreme_inputs_do_not_overflow() {
         let mut governor = Governor::default();
         for (now, limit) in [(0, 1), (u64::MAX / 2, 1 << 62), (5, 1 << 62)] {
