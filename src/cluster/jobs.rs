@@ -47,6 +47,8 @@ pub struct Job {
     /// When the last message from the other node arrived. On a source after the grant: since when
     /// this node has been able to receive the target's claim.
     pub last_received: Millis,
+    /// On the target: the bytes that its connection has read.
+    pub received_bytes: u64,
     /// On the target: when its shard could last acknowledge writes.
     pub(super) last_writable: Millis,
     pub message: String,
@@ -87,6 +89,7 @@ impl Job {
             since: now,
             created: now,
             last_received: now,
+            received_bytes: 0,
             last_writable: now,
             ..Job::default()
         }
@@ -275,10 +278,12 @@ impl Jobs {
         })
     }
 
-    /// Records that data has arrived on an import connection, which shows that its source is alive.
-    pub(super) fn on_import_data(&mut self, client: u64, at: Millis) {
-        if let Some(job) = self.by_client(client) {
-            job.last_received = job.last_received.max(at);
+    /// Records how many bytes an import connection has read. Each increase shows that its source is
+    /// alive.
+    pub(super) fn on_import_data(&mut self, client: u64, bytes: u64, now: Millis) {
+        if let Some(job) = self.by_client(client).filter(|job| job.received_bytes < bytes) {
+            job.received_bytes = bytes;
+            job.last_received = now;
         }
     }
 

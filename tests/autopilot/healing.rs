@@ -44,6 +44,36 @@ fn lost_shard_is_given_up_only_if_all_nodes_agree_and_none_is_paused() {
 }
 
 #[test]
+fn shard_that_freezes_during_a_migration_is_given_up_without_waiting_for_it() {
+    for (frozen, other) in [(0, 1), (1, 0)] {
+        let mut fleet = Fleet::formed(3, 0, "--autopilot-give-up-lost yes --repl-timeout 3600");
+        let owns_b = |at: &usize| fleet.nodes[*at].client().run("SET b 1").is_ok();
+        let source = (0..3).find(owns_b).expect("an owner");
+        let pair = [source, (source + 1) % 3];
+        fleet.add(1);
+        fleet.start([3]);
+        let mut client = fleet.nodes[source].client();
+        for at in 0..300 {
+            assert!(client.call(&["SET", &format!("{{b}}{at}"), &"v".repeat(1000)]).is_ok());
+        }
+        let target = fleet.nodes[pair[1]].client().run("CLUSTER MYID").text();
+        client.check(&format!(
+            "CONFIG SET cluster-migration-max-rate 100 => +OK
+             CLUSTER MIGRATESLOTS SLOTSRANGE 3300 3300 NODE {target} => +OK"
+        ));
+        let jobs =
+            |at: usize| fleet.nodes[at].client().run("CLUSTER GETSLOTMIGRATIONS").to_string();
+        eventually("keys arrive", || jobs(pair[1]).contains("receiving-snapshot"));
+        fleet.set("autopilot-replace-after", 1);
+        fleet.nodes[pair[frozen]].pause();
+        eventually("it is given up", || {
+            info_number(&fleet.nodes[3], "autopilot_shards_given_up") == 1
+        });
+        assert!(jobs(pair[other]).contains("The other node has failed"));
+    }
+}
+
+#[test]
 fn primary_with_a_full_disk_hands_over_and_says_why() {
     let mut fleet = Fleet::formed(1, 2, DURABLE);
     let shard = fleet.shards().remove(0);

@@ -3,6 +3,7 @@
 use std::io::{BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use support::Kind::{Redpoll, Valkey91};
 use support::formation::meet;
@@ -147,6 +148,18 @@ fn importing_keys_are_invisible_and_dropped_if_the_migration_fails() {
     }
     let nothing = source.client().run("CLUSTER CANCELSLOTMIGRATIONS");
     assert_eq!(nothing.text(), "ERR No migrations ongoing");
+}
+
+#[test]
+fn import_times_out_only_while_its_source_is_silent() {
+    let cluster = TestCluster::start(2);
+    let (source, target) = (&cluster.nodes[0], &cluster.nodes[1]);
+    expect_ok(target, "CONFIG SET repl-timeout 4");
+    start_throttled_migration(source, target);
+    assert!(!support::until(Duration::from_secs(6), || job(target, "state") == "failed"));
+    source.pause();
+    await_state(target, "failed");
+    assert_eq!(job(target, "message"), "Timed out after too long with no interaction");
 }
 
 /// The migration job is lost in the crash, so its keys must neither be served nor reappear.

@@ -138,6 +138,9 @@ impl Candidacy {
     }
 
     fn request_votes(&mut self, cx: &mut Context, bus: &mut Bus, primary: NodeId, manual: bool) {
+        if !manual {
+            skip_unannounced_epoch(cx);
+        }
         let epoch = cx.current_epoch().next();
         cx.raise_epoch(epoch);
         let timeout = Millis(VOTE_TIMEOUT.0 << self.failures.min(10));
@@ -371,5 +374,17 @@ fn vote_validity(cx: &Context) -> Millis {
 /// Takes the config epoch with which this replica replaces its primary without failover votes.
 pub fn skip_election(cx: &mut Context) {
     warn!("TAKEOVER: taking over from the primary without a failover election");
+    if cx.table.primary_of(cx.table.me()).has(NodeFlags::FAILING) {
+        skip_unannounced_epoch(cx);
+    }
     cx.bump_own_epoch();
+}
+
+/// Skips the epoch that the silent primary may have taken last, as at the end of an import. With
+/// equal epochs, that primary could win the collision when it returns, and erase all writes since
+/// the failover. Shard votes prevent that if the shard has the durability guarantee.
+fn skip_unannounced_epoch(cx: &mut Context) {
+    if cx.is_guarantee_off() {
+        cx.raise_epoch(cx.current_epoch().next());
+    }
 }

@@ -33,6 +33,7 @@ use super::context::Context;
 use super::error::AdminError;
 pub use super::error::JobError;
 use super::failover::Lease;
+use super::frame::NodeFlags;
 use super::gossip::Bus;
 pub use super::io::{
     ExportCommand, ExportEvent, ImportEvent, Order, PausedSlots, Progress, Route, Stage,
@@ -73,8 +74,25 @@ pub(super) fn review(parts: &mut Parts<'_>) {
 pub(super) fn tick(parts: &mut Parts<'_>) {
     let running = Vec::from_iter(parts.jobs.running().map(|job| (job.id, job.is_import())));
     for (id, is_import) in running {
-        if is_import { import::tick(parts, id) } else { export::tick(parts, id) }
+        if delays_giving_up(parts, id) {
+            parts.log.fail_job(parts.cx, parts.jobs, id, "The other node has failed");
+        } else if is_import {
+            import::tick(parts, id);
+        } else {
+            export::tick(parts, id);
+        }
     }
+}
+
+/// Whether a job still copies keys from or to a failed node, whose shard the autopilot may give up
+/// only after the job has ended.
+fn delays_giving_up(parts: &mut Parts<'_>, id: JobId) -> bool {
+    let Parts { cx, jobs, .. } = parts;
+    let has_failed = |id| cx.table.get(id).is_some_and(|node| node.has(NodeFlags::FAIL));
+    let is_stuck = |job: &mut Job| {
+        !job.stage.is_granted() && [job.source, job.target].into_iter().any(has_failed)
+    };
+    cx.settings.gives_up_lost && jobs.get_mut(id).is_some_and(is_stuck)
 }
 
 /// Runs a migration subcommand.

@@ -222,6 +222,23 @@ fn config_epoch_collisions_resolve_themselves() {
 }
 
 #[test]
+fn a_primary_that_froze_with_an_unannounced_epoch_returns_as_a_replica() {
+    let mut world = created(4, 1);
+    for _ in 0..8 {
+        let epoch = |node: &usize| world.machine(*node).table().me().config_epoch;
+        let primary = world.primaries().into_iter().min_by_key(epoch).expect("a primary");
+        let replica = world.replicas_of(primary)[0];
+        world.admin(primary, &Admin::BumpEpoch).expect("its epoch is not the highest");
+        world.pause(primary, Millis(4 * NODE_TIMEOUT.0));
+        world.run(Millis(3 * NODE_TIMEOUT.0));
+        assert!(world.primaries().contains(&replica), "the replica has been elected");
+        world.run(Millis(3 * NODE_TIMEOUT.0));
+        world.run_until("the cluster converges", Millis::from_secs(20), World::has_converged);
+        assert_eq!(world.replicas_of(replica), [primary]);
+    }
+}
+
+#[test]
 fn a_node_with_a_new_address_is_found_there() {
     let mut world = created(3, 0);
     world.crash(1);

@@ -163,7 +163,7 @@ fn the_best_replica_requests_votes_at_once_and_wins_with_a_majority_of_different
     assert!(at(&Body::Fail(id('b'))).expect("told") < at(&Body::AuthRequest).expect("asked"));
     let asked = requests(&mut fixture);
     assert_eq!(asked.len(), 1);
-    assert_eq!(asked[0].header.current_epoch, Epoch(6));
+    assert_eq!(asked[0].header.current_epoch, Epoch(7), "the primary may have taken 6");
     assert_eq!(asked[0].header.config_epoch, ConfigEpoch(2), "its primary's");
     assert_eq!(asked[0].header.slots.len(), 100);
 
@@ -175,13 +175,13 @@ fn the_best_replica_requests_votes_at_once_and_wins_with_a_majority_of_different
     vote(&mut fixture, 'd');
     let me = fixture.machine.table().me();
     assert!(me.is_primary() && me.slot_count == 100);
-    assert_eq!(me.config_epoch, ConfigEpoch(6));
+    assert_eq!(me.config_epoch, ConfigEpoch(7));
     assert!(fixture.saved_durably_first());
     assert!(fixture.actions.iter().any(|action| matches!(action, Action::StopReplicating)));
     let announcement = fixture.sent_to('d').remove(0);
     assert_eq!(
         (announcement.header.config_epoch, announcement.header.primary),
-        (ConfigEpoch(6), None)
+        (ConfigEpoch(7), None)
     );
 }
 
@@ -235,17 +235,17 @@ fn late_votes_count_for_the_epoch_in_which_they_were_given() {
     fixture.advance_clock(Millis(900), "cde");
     assert_eq!(requests(&mut fixture).len(), 2, "it has asked again");
     for voter in ['c', 'd'] {
-        let header = Header { current_epoch: Epoch(6), ..fixture.header_of(voter) };
+        let header = Header { current_epoch: Epoch(7), ..fixture.header_of(voter) };
         fixture.receive(header, Body::AuthAck);
     }
     let me = fixture.machine.table().me();
-    assert!(me.is_primary() && me.config_epoch == ConfigEpoch(6));
+    assert!(me.is_primary() && me.config_epoch == ConfigEpoch(7));
 }
 
 #[test]
 fn a_candidate_retries_soon_after_a_rival_and_shards_fail_over_in_id_order() {
     let mut fixture = informed_candidate();
-    let rival = Header { current_epoch: Epoch(6), ..fixture.header_of('e') };
+    let rival = Header { current_epoch: Epoch(7), ..fixture.header_of('e') };
     fixture.receive(rival, Body::AuthRequest);
     fixture.advance_clock(Millis(300), "cde");
     assert_eq!(requests(&mut fixture).len(), 2);
