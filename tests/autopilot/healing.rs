@@ -52,6 +52,8 @@ fn shard_that_freezes_during_a_migration_is_given_up_without_waiting_for_it() {
         let pair = [source, (source + 1) % 3];
         fleet.add(1);
         fleet.start([3]);
+        fleet.wait_for("ok", "does not need");
+        fleet.set("autopilot-replace-after", 1);
         let mut client = fleet.nodes[source].client();
         for at in 0..300 {
             assert!(client.call(&["SET", &format!("{{b}}{at}"), &"v".repeat(1000)]).is_ok());
@@ -64,7 +66,6 @@ fn shard_that_freezes_during_a_migration_is_given_up_without_waiting_for_it() {
         let jobs =
             |at: usize| fleet.nodes[at].client().run("CLUSTER GETSLOTMIGRATIONS").to_string();
         eventually("keys arrive", || jobs(pair[1]).contains("receiving-snapshot"));
-        fleet.set("autopilot-replace-after", 1);
         fleet.nodes[pair[frozen]].pause();
         eventually("it is given up", || {
             info_number(&fleet.nodes[3], "autopilot_shards_given_up") == 1

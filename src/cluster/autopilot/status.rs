@@ -190,6 +190,7 @@ pub struct Status {
     pub refuses_failover: bool,
     /// The node's `cluster_state` is `fail`.
     pub is_down: bool,
+    pub is_in_manual_failover: bool,
     pub membership: Option<Membership>,
     /// An atomic migration from or to this node is unfinished.
     pub is_migrating: bool,
@@ -220,6 +221,7 @@ impl Status {
             offset: table.me().gossip.replication_offset,
             refuses_failover: table.me().has(NodeFlags::NOFAILOVER),
             is_down: !machine.is_ok(),
+            is_in_manual_failover: machine.is_in_manual_failover(),
             membership: machine.shard_report().map(Membership::of),
             is_migrating,
             awaits_target: is_migrating && unfinished().all(|job| job.stage == Stage::Unsettled),
@@ -256,11 +258,15 @@ impl Status {
     }
 
     /// Whether a command with `token` may run: the token has not expired, and matches the node's
-    /// current status, `self`.
+    /// current status, `self`. No command runs during a manual failover: the elected replica would
+    /// not claim slots that its primary has taken meanwhile, and the shard would have two
+    /// primaries.
     #[must_use]
     pub fn accepts(&self, token: Token) -> bool {
         let age = self.token.at.checked_sub(token.at);
-        token.digest == self.token.digest && age.is_some_and(|age| age <= Token::LIFETIME.0)
+        token.digest == self.token.digest
+            && !self.is_in_manual_failover
+            && age.is_some_and(|age| age <= Token::LIFETIME.0)
     }
 
     pub fn entries(&self) -> impl Iterator<Item = &Entry> {
