@@ -7,6 +7,7 @@ use std::collections::VecDeque;
 
 use super::context::Context;
 use super::error::JobError;
+use super::frame::NodeFlags;
 use super::io::{
     Action, ExportCommand, ImportEvent, Order, PausedSlots, Progress, Stage, TargetMessage, all_of,
 };
@@ -47,8 +48,6 @@ pub struct Job {
     /// When the last message from the other node arrived. On a source after the grant: since when
     /// this node has been able to receive the target's claim.
     pub last_received: Millis,
-    /// On the target: the bytes that its connection has read.
-    pub received_bytes: u64,
     /// On the target: when its shard could last acknowledge writes.
     pub(super) last_writable: Millis,
     pub message: String,
@@ -89,7 +88,6 @@ impl Job {
             since: now,
             created: now,
             last_received: now,
-            received_bytes: 0,
             last_writable: now,
             ..Job::default()
         }
@@ -278,12 +276,12 @@ impl Jobs {
         })
     }
 
-    /// Records how many bytes an import connection has read. Each increase shows that its source is
-    /// alive.
-    pub(super) fn on_import_data(&mut self, client: u64, bytes: u64, now: Millis) {
-        if let Some(job) = self.by_client(client).filter(|job| job.received_bytes < bytes) {
-            job.received_bytes = bytes;
-            job.last_received = now;
+    /// Records activity on an import connection. That includes this node's own ACKs, because a
+    /// throttled source may send nothing. So it does not count while the source fails on the bus.
+    pub(super) fn on_import_data(&mut self, cx: &Context, client: u64, at: Millis) {
+        let is_failing = |id| cx.table.get(id).is_some_and(|node| node.has(NodeFlags::FAILING));
+        if let Some(job) = self.by_client(client).filter(|job| !is_failing(job.source)) {
+            job.last_received = job.last_received.max(at);
         }
     }
 

@@ -67,9 +67,11 @@ fn shard_that_freezes_during_a_migration_is_given_up_without_waiting_for_it() {
             |at: usize| fleet.nodes[at].client().run("CLUSTER GETSLOTMIGRATIONS").to_string();
         eventually("keys arrive", || jobs(pair[1]).contains("receiving-snapshot"));
         fleet.nodes[pair[frozen]].pause();
-        eventually("it is given up", || {
-            info_number(&fleet.nodes[3], "autopilot_shards_given_up") == 1
-        });
+        let has_slots = || {
+            let nodes = fleet.nodes[3].client().run("CLUSTER NODES").text();
+            nodes.lines().any(|line| line.contains("myself") && !line.ends_with("connected"))
+        };
+        eventually("the spare node has its slots", has_slots);
         assert!(jobs(pair[other]).contains("The other node has failed"));
     }
 }

@@ -151,12 +151,13 @@ fn importing_keys_are_invisible_and_dropped_if_the_migration_fails() {
 }
 
 #[test]
-fn import_times_out_only_while_its_source_is_silent() {
+fn import_times_out_if_its_source_is_frozen_but_not_if_it_is_throttled() {
     let cluster = TestCluster::start(2);
     let (source, target) = (&cluster.nodes[0], &cluster.nodes[1]);
     expect_ok(target, "CONFIG SET repl-timeout 4");
     start_throttled_migration(source, target);
     assert!(!support::until(Duration::from_secs(6), || job(target, "state") == "failed"));
+    expect_ok(target, "CONFIG SET cluster-node-timeout 500");
     source.pause();
     await_state(target, "failed");
     assert_eq!(job(target, "message"), "Timed out after too long with no interaction");

@@ -306,9 +306,9 @@ impl Machine {
         assert_eq!(self.bus.is_silent(), self.wait == TakeoverWait::Loading);
     }
 
-    /// Records how many bytes an import connection has read by `now`.
-    pub fn on_import_data(&mut self, client: u64, bytes: u64, now: Millis) {
-        self.jobs.on_import_data(client, bytes, now);
+    /// Records activity on an import connection, which delays the import's timeout.
+    pub fn on_import_data(&mut self, client: u64, at: Millis) {
+        self.jobs.on_import_data(&self.cx, client, at);
     }
 }
 

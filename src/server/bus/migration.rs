@@ -1,6 +1,7 @@
 //! The driver for the state machine's atomic slot migration actions.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::Bus;
@@ -57,12 +58,12 @@ impl Bus {
     }
 
     /// Reports to the state machine when each import connection last received data.
-    pub(super) fn report_importers(&mut self, now: Millis) {
+    pub(super) fn report_importers(&mut self) {
         let Some(server) = &self.server else { return };
         for (client, _) in &self.view.importers {
             if let Some(client) = server.clients.get(*client) {
-                // The idle time would not do, because this node's own ACKs reset it.
-                self.machine.on_import_data(client.id, client.net_in_bytes.get(), now);
+                let at = Millis(client.last_active.load(Ordering::Relaxed));
+                self.machine.on_import_data(client.id, at);
             }
         }
     }

@@ -289,7 +289,7 @@ impl Bus {
         }
         if now >= self.machine.next_deadline() {
             self.report_replication(now);
-            self.report_importers(now);
+            self.report_importers();
             self.step(Input::Tick);
             self.tick_member();
         }
