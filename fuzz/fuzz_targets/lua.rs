@@ -14,9 +14,19 @@ const SCRIPTS: [&str; 4] = [
     "local ok, value = pcall(cjson.decode, ARGV[3])
      local is_encoded, text = pcall(cjson.encode, value)
      return not (ok and is_encoded) or type(cjson.decode(text)) == type(value)",
-    "pcall(cmsgpack.unpack_limit, ARGV[3], 2, 1)
+    // As in Redis, `pack` writes nil for a table at level 17, even if that table is a key.
+    "local function levels(value)
+         if type(value) ~= 'table' then return 0 end
+         local below = 0
+         for key, item in pairs(value) do below = math.max(below, levels(key), levels(item)) end
+         return below + 1
+     end
+     pcall(cmsgpack.unpack_limit, ARGV[3], 2, 1)
      local ok, value = pcall(cmsgpack.unpack, ARGV[3])
-     return not ok or type(cmsgpack.unpack(cmsgpack.pack(value))) == type(value)",
+     if not ok then return 1 end
+     local is_unpacked, again = pcall(cmsgpack.unpack, cmsgpack.pack(value))
+     if not is_unpacked then return levels(value) > 16 end
+     return type(again) == type(value)",
     "pcall(struct.size, ARGV[1])
      pcall(function() return struct.pack(ARGV[1], struct.unpack(ARGV[1], ARGV[2])) end)
      pcall(struct.pack, ARGV[1], 1, -2.5, ARGV[2], 2^63)
