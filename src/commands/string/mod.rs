@@ -49,7 +49,7 @@ pub const COMMANDS: &[&Command] = &[
 ];
 
 /// Writes a value as a bulk string; a big one by reference.
-#[inline]
+#[inline(always)]
 pub fn write_value(out: &mut Encoder, value: StrRef<'_>) {
     match value {
         StrRef::Int(value) => out.bulk_int(value),

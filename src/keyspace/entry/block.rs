@@ -280,7 +280,7 @@ impl Block {
     }
 
     /// Writes an inline value at `offset`, or any other value into the payload word.
-    #[inline]
+    #[inline(always)]
     pub(super) fn write_value(self, offset: usize, value: Stored<'_>) {
         match value {
             Stored::Int(value) => self.write_u64(offset, value as u64),

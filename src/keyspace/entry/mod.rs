@@ -163,7 +163,7 @@ impl<'a> EntryRef<'a> {
     }
 
     /// The value, if it is a string.
-    #[inline]
+    #[inline(always)]
     #[must_use]
     pub fn string(self) -> Option<StrRef<'a>> {
         let code = self.0.head().code();
