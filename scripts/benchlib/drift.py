@@ -82,7 +82,7 @@ def render(data: Any) -> list[str]:
             `allkeys-random`, and receive the same new keys at {BYTES_PER_SECOND // MB} MB a second.
             The mean value size moves from 100 bytes to 4 KB and back twice. Half of the keys have a
             TTL, whose mean moves between 5 minutes and 10 seconds. Valkey's `activedefrag` has the
-            settings of the previous section."""),
+            settings of [memory by dataset](#memory-by-dataset)."""),
     ]
 
 
