@@ -145,7 +145,8 @@ fn forwarded_value_evicts_no_key_on_the_gateways_node() {
 }
 
 fn shell(line: &str) {
-    assert!(support::run_to_end("sh", &["-ec", line]).0, "{line}");
+    let (is_done, output) = support::run_to_end("sh", &["-ec", line]);
+    assert!(is_done, "{line}: {output}");
 }
 
 #[test]
@@ -180,7 +181,8 @@ fn gateway_gives_up_a_primary_that_only_it_cannot_reach() {
     // If the bus still works, TCP notices.
     let clients = connect();
     let (from, to) = (machines[1].ip(), machines[0].ip());
-    let rule = format!("from {from} to {to} ipproto tcp dport {} blackhole", nodes[0].port());
+    // Protocol 6 is TCP. The name needs /etc/protocols, which a minimal Debian lacks.
+    let rule = format!("from {from} to {to} ipproto 6 dport {} blackhole", nodes[0].port());
     shell(&format!("ip rule add {rule}"));
     all_close(clients);
     shell(&format!("ip rule del {rule}"));
