@@ -4,7 +4,7 @@ use std::io::Write;
 use std::net::TcpStream;
 
 use support::gateway::{self, client};
-use support::network::{Machine, rerun_in_namespaces};
+use support::network::{Machine, rerun_in_namespaces, shell};
 use support::shards::{directives, field, tool};
 use support::{Client, Kind, TestServer, eventually, set_node_timeout};
 
@@ -142,11 +142,6 @@ fn forwarded_value_evicts_no_key_on_the_gateways_node() {
     nodes[0].client().check("SET {b}other 1 => +OK\nDBSIZE => 2");
     nodes[2].client().check("CLIENT UNPAUSE => +OK");
     client.check("=> +OK");
-}
-
-fn shell(line: &str) {
-    let (is_done, output) = support::run_to_end("sh", &["-ec", line]);
-    assert!(is_done, "{line}: {output}");
 }
 
 #[test]

@@ -52,8 +52,9 @@ pub fn rerun_in_namespaces() -> bool {
     true
 }
 
+/// Runs shell commands in the network namespace of the calling thread, and expects success.
 #[track_caller]
-fn shell(line: &str) {
+pub fn shell(line: &str) {
     let status = Command::new("sh").args(["-ec", line]).status();
     assert!(status.is_ok_and(|status| status.success()), "{line}");
 }
