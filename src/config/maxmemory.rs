@@ -12,18 +12,26 @@ use super::{Setting, Settings};
 pub struct MemoryBase {
     /// The percentage, or zero if `maxmemory` was given in bytes.
     pub percent: u8,
+    /// The lowest cgroup limit at which the kernel kills the process.
     pub cgroup_limit: Option<u64>,
-    /// The lower of the cgroup limit and the machine's memory, or zero if neither is known.
+    /// The lowest cgroup limit of any kind, including `memory.high`, at which the kernel throttles.
+    pub budget_limit: Option<u64>,
+    /// The lower of `budget_limit` and the machine's memory, or zero if neither is known.
     available: u64,
 }
 
 impl Settings {
-    /// Records the cgroup limit and the machine's memory (zero if unknown), and recomputes a
+    /// Records the cgroup limits and the machine's memory (zero if unknown), and recomputes a
     /// relative `maxmemory`.
-    pub fn set_memory_limits(&mut self, cgroup_limit: Option<u64>, system: u64) {
-        let limits = cgroup_limit.into_iter().chain((system > 0).then_some(system));
+    pub fn set_memory_limits(
+        &mut self,
+        cgroup_limit: Option<u64>,
+        budget_limit: Option<u64>,
+        system: u64,
+    ) {
+        let limits = budget_limit.into_iter().chain((system > 0).then_some(system));
         let available = limits.min().unwrap_or(0);
-        self.memory_base = MemoryBase { cgroup_limit, available, ..self.memory_base };
+        self.memory_base = MemoryBase { cgroup_limit, budget_limit, available, ..self.memory_base };
         self.apply_percent();
     }
 
@@ -69,10 +77,10 @@ mod tests {
     use super::*;
     use crate::config::Caller;
 
-    fn bytes(value: &str, cgroup_limit: Option<u64>, system: u64) -> u64 {
+    fn bytes(value: &str, budget_limit: Option<u64>, system: u64) -> u64 {
         let mut settings = Settings::default();
         settings.set(&[(b"maxmemory", value.as_bytes())], Caller::Local).expect("a valid value");
-        settings.set_memory_limits(cgroup_limit, system);
+        settings.set_memory_limits(None, budget_limit, system);
         settings.maxmemory
     }
 

@@ -1,21 +1,35 @@
+use std::fs;
+
+use super::group::{Limit, UNLIMITED_MIN};
 use super::*;
+use crate::base::Millis;
 
 /// The limit that a process in `groups` finds in a mount of `root` that holds `contents`.
 fn limit(file_system: &str, root: &str, groups: &str, contents: &[(&str, &str)]) -> Option<u64> {
     let dir = tempfile::Builder::new().prefix("with space").tempdir().expect("a directory");
+    write(&dir, contents);
+    let point = dir.path().display().to_string().replace(' ', "\\040");
+    let mountinfo =
+        format!("garbage\n - \n40 36 0:36 {root} {point} rw shared:9 - {file_system}\n");
+    let mut groups = mounts::mounted(&mountinfo, groups);
+    groups.retain(|group| group.dir.starts_with(dir.path()));
+    MemoryLimit::of(groups, 0).lowest()
+}
+
+fn write(dir: &tempfile::TempDir, contents: &[(&str, &str)]) {
     for (name, text) in contents {
         let file = dir.path().join(name);
         fs::create_dir_all(file.parent().expect("a parent")).expect("the group's directory");
         fs::write(file, text).expect("the file is written");
     }
-    let point = dir.path().display().to_string().replace(' ', "\\040");
-    let mountinfo =
-        format!("garbage\n - \n40 36 0:36 {root} {point} rw shared:9 - {file_system}\n");
-    let files = files::mounted(&mountinfo, groups).into_iter();
-    let files = files.filter(|file| file.starts_with(dir.path())).map(|file| (file, None));
-    let mut limit = MemoryLimit { files: files.collect(), system: 0, ticks: 0, checked: None };
-    limit.read(|_| true);
-    limit.lowest()
+}
+
+/// The usage of a process in the group `/node`, in a directory that holds `contents`.
+fn usage(contents: &[(&str, &str)]) -> (tempfile::TempDir, Usage) {
+    let dir = tempfile::tempdir().expect("a directory");
+    write(&dir, contents);
+    let usage = Usage::of(mounts::under(dir.path(), "4:memory:/node\n0::/node\n"));
+    (dir, usage)
 }
 
 const V1: &str = "cgroup cgroup rw,cpu,memory";
@@ -23,13 +37,13 @@ const V2: &str = "cgroup2 cgroup2 rw";
 
 #[test]
 fn limit_files_are_parsed() {
-    assert_eq!(parse_limit("536870912\n"), Limit::Bytes(512 << 20));
-    assert_eq!(parse_limit("4611686018427387903"), Limit::Bytes(UNLIMITED_MIN - 1));
+    assert_eq!(Limit::parse("536870912\n"), Limit::Bytes(512 << 20));
+    assert_eq!(Limit::parse("4611686018427387903"), Limit::Bytes(UNLIMITED_MIN - 1));
     for text in ["max\n", "9223372036854771712\n", "9223372036854710272", "18446744073709551615"] {
-        assert_eq!(parse_limit(text), Limit::Unlimited, "{text}");
+        assert_eq!(Limit::parse(text), Limit::Unlimited, "{text}");
     }
     for text in ["", "0", "-5", "12 34", "1G", "\0", "99999999999999999999999"] {
-        assert_eq!(parse_limit(text), Limit::Invalid, "{text}");
+        assert_eq!(Limit::parse(text), Limit::Invalid, "{text}");
     }
 }
 
@@ -73,4 +87,71 @@ fn cgroup_namespace_is_understood() {
     assert_eq!(limit(V2, "/", "garbage", &contents), Some(2000));
     assert_eq!(limit(V2, "/../..", "0::/\n", &contents), Some(2000), "an ancestor is mounted");
     assert_eq!(limit(V2, "/", "0::/../other\n", &contents), None, "the process has left it");
+}
+
+#[test]
+fn version_2_usage_omits_caches_that_no_socket_pins() {
+    let statistics = "file 35000\nshmem 5000\ninactive_file 20000\nactive_file 10000\n\
+                      slab_reclaimable 4048\n";
+    let (_dir, mut usage) = usage(&[
+        ("memory.max", "100000"),
+        ("memory.current", "90000\n"),
+        ("memory.stat", statistics),
+    ]);
+    assert_eq!(usage.read(Millis(0), 0, 2), Headroom { hard: Some(42_000), any: Some(42_000) });
+    assert_eq!(usage.read(Millis(1), 0, u64::MAX).hard, Some(40_000));
+}
+
+#[test]
+fn version_1_usage_pairs_with_the_hidden_limit_and_estimates_kernel_memory() {
+    let statistics = "active_file 1\nhierarchical_memory_limit 100000\n\
+                      total_inactive_file 20000\ntotal_active_file 10000\n";
+    let (_dir, mut usage) = usage(&[
+        ("memory/node/memory.usage_in_bytes", "90000"),
+        ("memory/node/memory.kmem.usage_in_bytes", "9106"),
+        ("memory/node/memory.stat", statistics),
+    ]);
+    assert_eq!(usage.read(Millis(0), 5120, 1).hard, Some(45_000));
+}
+
+#[test]
+fn fullest_level_decides_and_memory_high_is_not_a_hard_limit() {
+    let (dir, mut usage) = usage(&[
+        ("memory.max", "9000"),
+        ("memory.current", "8500"),
+        ("memory.stat", "anon 8500"),
+        ("node/memory.max", "3000"),
+        ("node/memory.high", "1100"),
+        ("node/memory.current", "1000"),
+        ("node/memory.stat", "anon 1000"),
+    ]);
+    assert_eq!(usage.read(Millis(0), 0, 0), Headroom { hard: Some(500), any: Some(100) });
+    write(&dir, &[("memory.max", "max"), ("node/memory.high", "900")]);
+    assert_eq!(usage.read(Millis(1), 0, 0), Headroom { hard: Some(2000), any: Some(0) });
+    let limit = MemoryLimit::of(mounts::under(dir.path(), "0::/node"), 0);
+    assert_eq!((limit.hard(), limit.lowest()), (Some(3000), Some(900)));
+}
+
+#[test]
+fn level_far_below_its_limit_is_read_rarely() {
+    let (dir, mut usage) = usage(&[
+        ("memory.max", "1000000500"),
+        ("memory.current", "500"),
+        ("memory.stat", "anon 5"),
+    ]);
+    assert_eq!(usage.read(Millis(0), 100, 0).hard, Some(1_000_000_000));
+    write(&dir, &[("memory.current", "1000000000")]);
+    assert_eq!(usage.read(Millis(99), 101, 0).hard, Some(999_999_999), "own growth counts");
+    assert_eq!(usage.read(Millis(100), 101, 0).hard, Some(500));
+}
+
+#[test]
+fn usage_may_appear_late_and_be_unreadable_briefly() {
+    let (dir, mut usage) = usage(&[("memory.max", "1000"), ("memory.current", "900")]);
+    assert_eq!(usage.read(Millis(0), 0, 0), Headroom::default(), "the caches are unknown");
+    write(&dir, &[("memory.stat", "active_file 200")]);
+    assert_eq!(usage.read(Millis(1000), 0, 0).hard, Some(300));
+    write(&dir, &[("memory.stat", ""), ("memory.max", "")]);
+    assert_eq!(usage.read(Millis(1001), 0, 0).hard, Some(300));
+    assert_eq!(usage.read(Millis(2001), 0, 0), Headroom::default());
 }

@@ -1,18 +1,16 @@
-//! The files that can hold a memory limit for this process, derived from `/proc/self/cgroup` and
-//! `/proc/self/mountinfo`. Not all of them exist.
+//! The control groups that can limit this process's memory, derived from `/proc/self/cgroup` and
+//! `/proc/self/mountinfo`. Not all of their directories exist.
 
+use std::ffi::OsStr;
+use std::fs;
+use std::os::unix::ffi::OsStrExt;
 use std::path::{Component, Path, PathBuf};
+
+use super::group::{Group, STATISTICS, Version};
+use crate::config::Settings;
 
 /// The usual mount point. cgroup v1 has its memory controller in a subdirectory.
 const USUAL_DIR: &str = "/sys/fs/cgroup";
-/// In cgroup v1, this file also has the limit of ancestors that a container cannot see.
-pub(super) const V1_STATISTICS: &str = "memory.stat";
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Version {
-    V1,
-    V2,
-}
 
 /// A mounted cgroup hierarchy that may have the memory controller.
 struct Mount {
@@ -41,8 +39,8 @@ impl Mount {
             .map(|(version, point)| Mount { version, root: "/".into(), point })
     }
 
-    /// The limit files of the process's group and of its ancestors in this mount.
-    fn files(&self, groups: &str) -> Vec<PathBuf> {
+    /// The process's group and its ancestors in this mount.
+    fn groups(&self, groups: &str) -> Vec<Group> {
         let is_outside = |path: &Path| path.components().any(|part| part == Component::ParentDir);
         let below = match own_group(groups, self.version).strip_prefix(&self.root) {
             Ok(below) if !is_outside(below) => below,
@@ -51,39 +49,47 @@ impl Mount {
             // The mount shows other groups.
             _ => return Vec::new(),
         };
-        let names: &[&str] = match self.version {
-            Version::V1 => &["memory.limit_in_bytes", V1_STATISTICS],
-            Version::V2 => &["memory.max"],
-        };
-        let mut files = Vec::new();
+        let mut found = Vec::new();
+        let mut is_innermost = true;
         for dir in below.ancestors().map(|group| self.point.join(group)) {
-            // The statistics of a large group are slow to read, and the innermost ones suffice.
-            let has_statistics = files.iter().any(|file: &PathBuf| is_statistics(file));
-            let wanted = names.iter().filter(|name| **name != V1_STATISTICS || !has_statistics);
-            files.extend(wanted.map(|name| dir.join(name)));
+            let exists = dir.join(STATISTICS).exists();
+            found.push(Group::new(dir, self.version, is_innermost));
+            is_innermost &= !exists;
         }
-        files
+        found
     }
 }
 
-fn is_statistics(file: &Path) -> bool {
-    file.ends_with(V1_STATISTICS) && file.exists()
+/// The value of `cgroup-dir`.
+pub(super) fn configured_dir(settings: &Settings) -> Option<&Path> {
+    settings.cgroup_dir.as_deref().map(OsStr::from_bytes).map(Path::new)
 }
 
-/// The limit files in the mounted hierarchies. `groups` is the text of `/proc/self/cgroup`.
-pub(super) fn mounted(mountinfo: &str, groups: &str) -> Vec<PathBuf> {
+/// The process's groups and their ancestors, whose limits are not read yet.
+pub(super) fn groups(settings: &Settings) -> Vec<Group> {
+    let read = |path| String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned();
+    let groups = read("/proc/self/cgroup");
+    match configured_dir(settings) {
+        // Use an absolute path, because CONFIG SET can change the working directory.
+        Some(dir) => under(&std::path::absolute(dir).unwrap_or_else(|_| dir.into()), &groups),
+        None => mounted(&read("/proc/self/mountinfo"), &groups),
+    }
+}
+
+/// The groups in the mounted hierarchies. `groups` is the text of `/proc/self/cgroup`.
+pub(super) fn mounted(mountinfo: &str, groups: &str) -> Vec<Group> {
     let mut mounts: Vec<Mount> = mountinfo.lines().filter_map(Mount::parse).collect();
     // Some sandboxes provide the files without a cgroup mount.
     let is_listed = |usual: &Mount| mounts.iter().any(|mount| mount.point == usual.point);
     let unlisted: Vec<Mount> =
         Mount::usual(Path::new(USUAL_DIR)).into_iter().filter(|it| !is_listed(it)).collect();
     mounts.extend(unlisted);
-    mounts.iter().flat_map(|mount| mount.files(groups)).collect()
+    mounts.iter().flat_map(|mount| mount.groups(groups)).collect()
 }
 
-/// The limit files in a directory that takes the place of the usual mount point.
-pub(super) fn under(dir: &Path, groups: &str) -> Vec<PathBuf> {
-    Mount::usual(dir).iter().flat_map(|mount| mount.files(groups)).collect()
+/// The groups in a directory that takes the place of the usual mount point.
+pub(super) fn under(dir: &Path, groups: &str) -> Vec<Group> {
+    Mount::usual(dir).iter().flat_map(|mount| mount.groups(groups)).collect()
 }
 
 /// The process's group, from lines of the form `ID:CONTROLLERS:PATH`. The root if none is listed.
