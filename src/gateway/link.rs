@@ -2,10 +2,11 @@
 
 use std::collections::VecDeque;
 
+use super::framer::Framer;
 use super::reply::ABORTED;
 use super::round::{Payload, least};
 use crate::base::{Millis, NodeId};
-use crate::resp::scanner::{self, KILLED, Malformed, REFUSAL, Scanner};
+use crate::resp::scanner::{self, KILLED, Malformed, REFUSAL};
 use crate::resp::{Batch, Encoder, Proto, encode_command};
 use crate::state::scripting::scripts::CachedScript;
 use crate::state::{Client, ClientFlags};
@@ -127,6 +128,19 @@ impl<T: Default> Link<T> {
 
     pub fn has_parts(&self) -> bool {
         self.parts().next().is_some()
+    }
+
+    /// The part whose reply is the node's next frame, unless that frame is a push or a refusal.
+    pub(super) fn next_part(&self) -> Option<usize> {
+        match self.awaited.front()? {
+            Awaited::Part(index) if self.failure.is_empty() => Some(*index as usize),
+            _ => None,
+        }
+    }
+
+    /// Records the end of a reply that was not buffered. Returns whether a part still awaited it.
+    pub(super) fn end_reply(&mut self) -> bool {
+        matches!(self.awaited.pop_front(), Some(Awaited::Part(_)))
     }
 
     /// Stops waiting for the parts that `is_optional` selects, and returns their indexes.
@@ -318,42 +332,4 @@ impl<T: Default> Link<T> {
 
 fn digit(is_set: bool) -> &'static [u8] {
     if is_set { b"1" } else { b"0" }
-}
-
-/// Splits a node's byte stream into frames, and buffers an incomplete frame until its rest arrives.
-#[derive(Debug, Default)]
-pub(super) struct Framer {
-    partial: Vec<u8>,
-    scanner: Scanner,
-}
-
-impl Framer {
-    pub fn buffered(&self) -> usize {
-        self.partial.len()
-    }
-
-    /// Passes each frame that `bytes` complete to `each`.
-    ///
-    /// # Errors
-    /// If the bytes are not RESP, or `each` fails.
-    #[inline]
-    pub fn feed(
-        &mut self,
-        bytes: &[u8],
-        mut each: impl FnMut(&[u8]) -> Result<(), Malformed>,
-    ) -> Result<(), Malformed> {
-        let mut rest = bytes;
-        if !self.partial.is_empty() {
-            self.partial.extend_from_slice(bytes);
-            rest = &self.partial;
-        }
-        while let Some(len) = self.scanner.frame_len(rest)? {
-            each(&rest[..len])?;
-            rest = &rest[len..];
-        }
-        if rest.len() != self.partial.len() {
-            self.partial = rest.to_vec();
-        }
-        Ok(())
-    }
 }

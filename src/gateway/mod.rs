@@ -9,11 +9,12 @@
 //! | `reply`, `merge`, `info` | combine the replies of several nodes |
 //! | `retry` | decides when and where to send a refused request again |
 //! | `outages` | since when each primary has been unavailable |
-//! | `link` | the protocol with one node's session |
+//! | `link`, `framer` | the protocol with one node's session |
 //! | `pushes` | subscriptions and invalidations from several nodes |
 //! | `router` | one connection: it joins the above |
 //! | `trunk` | many links on one socket |
 
+mod framer;
 mod info;
 mod layout;
 mod link;

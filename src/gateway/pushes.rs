@@ -38,19 +38,31 @@ pub(super) enum Push {
     Tracking,
 }
 
+/// Classifies a pub/sub message by its start. `None` for another push, or if the start is too
+/// short.
+pub(super) fn read_message(start: &[u8], is_first: bool) -> Option<Push> {
+    let mut elements = scanner::elements(start).map(scanner::text);
+    match elements.next()? {
+        b"smessage" => Some(Push::Message),
+        b"message" | b"pmessage" if is_first => Some(Push::Message),
+        kind @ (b"message" | b"pmessage") => {
+            let channel = elements.nth(usize::from(kind == b"pmessage"))?;
+            Some(if is_event(channel) { Push::Event } else { Push::Duplicate })
+        }
+        _ => None,
+    }
+}
+
 /// Classifies a push, and records the number of subscriptions that a confirmation reports.
 pub(super) fn read(frame: &[u8], remote: &mut Remote, is_first: bool) -> Push {
+    if let Some(message) = read_message(frame, is_first) {
+        return message;
+    }
     let mut elements = scanner::elements(frame);
     let kind = scanner::text(elements.next().unwrap_or_default());
     let mut element = |index| elements.nth(index).unwrap_or_default();
     let count = |it| scanner::integer(it).and_then(|it| u32::try_from(it).ok()).unwrap_or(0);
     match kind {
-        b"smessage" => Push::Message,
-        b"message" | b"pmessage" if is_first => Push::Message,
-        b"message" | b"pmessage" => {
-            let channel = scanner::text(element(usize::from(kind == b"pmessage")));
-            if is_event(channel) { Push::Event } else { Push::Duplicate }
-        }
         b"subscribe" | b"psubscribe" | b"unsubscribe" | b"punsubscribe" => {
             remote.channels = count(element(1));
             if is_first { Push::Message } else { Push::Duplicate }

@@ -159,6 +159,8 @@ pub(super) struct Round {
     pub request_bytes: usize,
     /// Whether a part has a [`Target::Optional`] and may still be in flight.
     pub has_optional: bool,
+    /// The start of the wait for the optional parts.
+    pub optional_since: Millis,
     requests: Vec<Request>,
     pub parts: Vec<Part>,
     /// The number of requests whose replies are written.
@@ -173,7 +175,7 @@ impl Round {
     pub fn new(capacity: usize, began: Millis) -> Round {
         let requests = Vec::with_capacity(capacity);
         let parts = Vec::with_capacity(capacity);
-        Round { requests, parts, began, ..Round::default() }
+        Round { requests, parts, began, optional_since: began, ..Round::default() }
     }
 
     /// Whether a request of this kind may join. If so, the round has that kind afterwards.
@@ -254,6 +256,20 @@ impl Round {
     #[inline]
     pub fn next_unsent(&self, mut range: Range<usize>) -> Option<usize> {
         range.find(|&index| self.parts[index].state == State::Unsent)
+    }
+
+    /// Whether the reply to a part would be the client's next reply, unchanged.
+    pub fn is_relayed_next(&self, index: usize) -> bool {
+        let Part { request, target, .. } = self.parts[index];
+        let Request { reply, parts, .. } = &self.requests[request];
+        request == self.written
+            && parts.len() == 1
+            && matches!(reply, Reply::Relayed)
+            && !matches!(target, Target::Optional(_))
+    }
+
+    pub fn is_written(&self, request: usize) -> bool {
+        request < self.written
     }
 
     /// Changes the state of an unfinished part.

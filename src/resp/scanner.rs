@@ -10,6 +10,8 @@ pub const REFUSAL: u8 = b'^';
 pub const END_OF_PUSHES: &[u8] = b".\r\n";
 /// The last frame of a session that another client has killed.
 pub const KILLED: &[u8] = b"@\r\n";
+/// Longer than any line that announces a length.
+const HEADER_MAX: usize = 32;
 
 /// The stream is not RESP.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,13 +37,7 @@ impl Scanner {
         loop {
             let rest = &input[self.at..];
             let Some(line) = line_len(rest) else { return Ok(None) };
-            let (body, elements) = match rest[0] {
-                b'+' | b'-' | b':' | b',' | b'#' | b'(' | b'_' | b'.' | b'@' => (0, 0),
-                b'$' | b'=' | b'!' => (count(&rest[..line])?.map_or(0, |len| len + 2), 0),
-                b'*' | b'~' | b'>' | REFUSAL => (0, count(&rest[..line])?.unwrap_or(0)),
-                b'%' => (0, 2 * count(&rest[..line])?.ok_or(Malformed)?),
-                _ => return Err(Malformed),
-            };
+            let (body, elements) = announced(&rest[..line])?;
             if rest.len() - line < body {
                 return Ok(None);
             }
@@ -52,6 +48,62 @@ impl Scanner {
             }
         }
     }
+}
+
+/// A scanner for a frame whose bytes the caller does not keep.
+#[derive(Debug)]
+pub struct StreamScanner {
+    /// The start of the current line, up to [`HEADER_MAX`] bytes.
+    line: Vec<u8>,
+    /// The bytes that remain of the current string.
+    body: usize,
+    /// The number of elements whose lines have not ended.
+    elements: usize,
+}
+
+impl Default for StreamScanner {
+    fn default() -> StreamScanner {
+        StreamScanner { line: Vec::new(), body: 0, elements: 1 }
+    }
+}
+
+impl StreamScanner {
+    /// Takes the frame's next bytes. If the frame ends in `input`, returns the offset of its end.
+    ///
+    /// # Errors
+    /// If the bytes are not a valid frame.
+    pub fn frame_end(&mut self, input: &[u8]) -> Result<Option<usize>, Malformed> {
+        let mut rest = input;
+        loop {
+            let skipped = self.body.min(rest.len());
+            self.body -= skipped;
+            rest = &rest[skipped..];
+            if self.body == 0 && self.elements == 0 {
+                return Ok(Some(input.len() - rest.len()));
+            }
+            let line = line_len(rest);
+            let kept = line.unwrap_or(rest.len()).min(HEADER_MAX - self.line.len());
+            self.line.extend_from_slice(&rest[..kept]);
+            let Some(line) = line else { return Ok(None) };
+            let (body, elements) = announced(&self.line)?;
+            self.line.clear();
+            self.body = body;
+            self.elements = (self.elements - 1).checked_add(elements).ok_or(Malformed)?;
+            rest = &rest[line..];
+        }
+    }
+}
+
+/// The number of bytes and the number of elements that follow an element's first line.
+#[inline(always)]
+fn announced(line: &[u8]) -> Result<(usize, usize), Malformed> {
+    Ok(match line[0] {
+        b'+' | b'-' | b':' | b',' | b'#' | b'(' | b'_' | b'.' | b'@' => (0, 0),
+        b'$' | b'=' | b'!' => (count(line)?.map_or(0, |len| len + 2), 0),
+        b'*' | b'~' | b'>' | REFUSAL => (0, count(line)?.unwrap_or(0)),
+        b'%' => (0, 2 * count(line)?.ok_or(Malformed)?),
+        _ => return Err(Malformed),
+    })
 }
 
 #[inline]
@@ -101,6 +153,7 @@ mod tests {
     fn frame_ends_at_the_same_byte_however_it_arrives() {
         let frames = [
             "+OK\r\n",
+            "+a status that is longer than any header\r\n",
             "$-1\r\n",
             "*-1\r\n",
             "*0\r\n",
@@ -112,6 +165,9 @@ mod tests {
             let mut scanner = Scanner::default();
             for len in 0..frame.len() {
                 assert_eq!(scanner.frame_len(&input[..len]), Ok(None), "{frame:?}");
+                let mut stream = StreamScanner::default();
+                assert_eq!(stream.frame_end(&input[..len]), Ok(None), "{frame:?}");
+                assert_eq!(stream.frame_end(&input[len..]), Ok(Some(frame.len() - len)));
             }
             assert_eq!(scanner.frame_len(&input), Ok(Some(frame.len())));
             assert_eq!(scanner.frame_len(&input), Ok(Some(frame.len())));
@@ -123,6 +179,7 @@ mod tests {
         let huge = format!("%{}\r\n", i64::MAX).repeat(2);
         for input in ["\n", "$\n", "x\r\n", "*a\r\n", "%-1\r\n", &huge] {
             assert_eq!(Scanner::default().frame_len(input.as_bytes()), Err(Malformed), "{input}");
+            assert_eq!(StreamScanner::default().frame_end(input.as_bytes()), Err(Malformed));
         }
     }
 }

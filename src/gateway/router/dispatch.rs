@@ -223,15 +223,16 @@ impl<T: Default> Router<T> {
 
     /// When the round's optional parts are skipped, if it has any.
     pub(super) fn optional_deadline(&self) -> Option<Millis> {
-        self.round.has_optional.then(|| self.round.began + OPTIONAL_WAIT)
+        self.round.has_optional.then(|| self.round.optional_since + OPTIONAL_WAIT)
     }
 
     /// Skips the optional parts that other nodes have not answered in time. Returns whether that
     /// time has just ended.
     #[cold]
     pub(super) fn skip_late_parts(&mut self, now: Millis) -> bool {
-        // A time before the round's beginning means that the clock was set back.
-        if (self.round.began..self.round.began + OPTIONAL_WAIT).contains(&now) {
+        // A time before the wait's start means that the clock was set back.
+        let since = self.round.optional_since;
+        if (since..since + OPTIONAL_WAIT).contains(&now) {
             return false;
         }
         self.round.has_optional = false;

@@ -30,6 +30,10 @@ impl<T: Default> Router<T> {
     /// Removes the link at this index, and decides what happens to its parts.
     #[cold]
     pub fn fail(&mut self, at: usize, failure: &LinkFailure, now: Millis) {
+        self.behind_stream(|router| router.fail_link(at, failure, now));
+    }
+
+    fn fail_link(&mut self, at: usize, failure: &LinkFailure, now: Millis) {
         let node = self.links[at].node;
         let created = self.links[at].created;
         match failure {
@@ -54,6 +58,7 @@ impl<T: Default> Router<T> {
             }
         }
         self.round.write_replies(&mut self.out);
+        self.break_stream(at, Closure::LostLink);
         self.drop_link(at, Closure::LostLink);
     }
 
@@ -67,6 +72,10 @@ impl<T: Default> Router<T> {
             self.close(closure);
         }
         if at != HOME {
+            self.break_stream(at, closure);
+            if let Some(streaming) = self.stream.as_mut().and_then(|it| it.link.as_mut()) {
+                *streaming -= usize::from(*streaming > at);
+            }
             self.partial_bytes -= self.links.remove(at).framer.buffered();
         }
     }
@@ -88,13 +97,17 @@ impl<T: Default> Router<T> {
     /// it suspects. `is_open` tells whether a link's requests may have reached its node.
     #[cold]
     pub fn adopt(&mut self, layout: Rc<Layout>, now: Millis, is_open: impl Fn(&T) -> bool) {
+        self.behind_stream(|router| router.change_layout(layout, now, is_open));
+    }
+
+    fn change_layout(&mut self, layout: Rc<Layout>, now: Millis, is_open: impl Fn(&T) -> bool) {
         for at in (HOME + 1..self.links.len()).rev() {
             if layout.reachable(self.links[at].node).is_none() {
                 let failure = match is_open(&self.links[at].transport) {
                     true => LinkFailure::Lost,
                     false => LinkFailure::Unreachable("the node is marked as failing".to_owned()),
                 };
-                self.fail(at, &failure, now);
+                self.fail_link(at, &failure, now);
             }
         }
         let old = std::mem::replace(&mut self.layout, layout);

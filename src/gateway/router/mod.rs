@@ -6,11 +6,13 @@
 mod dispatch;
 mod losses;
 mod receive;
+mod stream;
 
 use std::cell::RefCell;
 use std::rc::Rc;
 
 pub(crate) use self::losses::LinkFailure;
+use self::stream::{Stream, UNLIMITED};
 use super::link::{Link, Remote};
 use super::plan::{Modes, Planned, Planner};
 use super::pushes::INVALIDATE_ALL;
@@ -75,6 +77,9 @@ pub(crate) struct Router<T> {
     round: Round,
     /// The bytes of incomplete frames, on all links.
     partial_bytes: usize,
+    /// See [`Router::set_portion`].
+    portion: usize,
+    stream: Option<Box<Stream>>,
     retry: Option<Box<Retry>>,
     modes: Modes,
     /// The pushes that wait for the end of the round; those of the first buffer come first.
@@ -104,6 +109,8 @@ impl<T: Default> Router<T> {
             planned: 0,
             round: Round::default(),
             partial_bytes: 0,
+            portion: UNLIMITED,
+            stream: None,
             retry: None,
             modes: Modes::default(),
             deferred: Default::default(),
@@ -139,11 +146,17 @@ impl<T: Default> Router<T> {
     /// Whether more replies are about to follow. The driver then delays its write to the client, to
     /// send them together.
     pub fn expects_replies(&self) -> bool {
-        self.round.kind == Some(Kind::Slots) && self.round.is_half_written() && self.retry.is_none()
+        self.round.kind == Some(Kind::Slots)
+            && self.round.is_half_written()
+            && self.retry.is_none()
+            && self.stream.is_none()
     }
 
     /// When [`Router::advance`] must be called even if nothing arrives.
     pub fn deadline(&self) -> Option<Millis> {
+        if self.streaming_link().is_some() {
+            return None;
+        }
         let pause = self.retry.as_ref().and_then(|retry| retry.pause_end());
         pause.filter(|_| self.closure.is_none()).into_iter().chain(self.optional_deadline()).min()
     }
@@ -151,7 +164,8 @@ impl<T: Default> Router<T> {
     /// The reason to close the connection, once nothing is in flight. A request in flight could
     /// otherwise replace a newer value that the client writes after it has reconnected.
     pub fn closure(&self) -> Option<Closure> {
-        self.closure.filter(|_| self.round.in_flight() == 0 || self.is_blocked())
+        let is_quiet = || self.round.in_flight() == 0 || self.is_blocked();
+        self.closure.filter(|_| is_quiet() && self.streaming_link().is_none())
     }
 
     /// What the driver must do. `has_left` means that the client has closed at least its sending
@@ -160,6 +174,7 @@ impl<T: Default> Router<T> {
         match self.closure() {
             Some(_) if self.is_blocked() => Next::Close,
             Some(_) => Next::Finish,
+            None if self.streaming_link().is_some() && !self.is_blocked() => Next::Continue,
             None if !self.is_busy() => Next::Idle,
             None if has_left && self.is_waiting() => Next::Close,
             None if has_left && self.is_blocked() => Next::CloseIfBlocked,
@@ -170,15 +185,24 @@ impl<T: Default> Router<T> {
     /// Whether the connection will close before the oldest request is answered.
     #[inline]
     fn discards_replies(&self) -> bool {
-        self.closure.is_some() && self.round.is_stalled()
+        self.closure.is_some()
+            && (self.round.is_stalled() || self.stream.as_ref().is_some_and(|it| it.link.is_none()))
+    }
+
+    #[inline]
+    fn held_max(&self) -> usize {
+        HELD_MAX.min(self.portion)
     }
 
     /// Whether the driver should read the link at this index now.
     #[inline]
     pub fn wants(&self, at: usize) -> bool {
+        if let Some(streaming) = self.streaming_link() {
+            return at == streaming;
+        }
         let oldest = self.round.oldest_parts();
         self.round.kind != Some(Kind::Slots)
-            || self.round.held() + self.partial_bytes < HELD_MAX
+            || self.round.held() + self.partial_bytes < self.held_max()
             || self.round.is_done()
             || self.discards_replies()
             || self.links[at].parts().any(|part| oldest.contains(&part))
@@ -197,7 +221,9 @@ impl<T: Default> Router<T> {
 
     /// The bytes of replies and pushes that cannot be sent to the client yet.
     pub fn held_bytes(&self) -> usize {
-        self.partial_bytes + self.round.held() + self.deferred[0].len() + self.deferred[1].len()
+        let deferred = self.deferred[0].len() + self.deferred[1].len();
+        let behind = self.stream.as_ref().map_or(0, |stream| stream.behind.len());
+        self.partial_bytes + self.round.held() + deferred + behind
     }
 
     /// The part of [`Router::held_bytes`] that waits for the reply of an earlier request.
@@ -208,6 +234,12 @@ impl<T: Default> Router<T> {
     /// Ends the round, retries it or starts the next one, as far as possible. Returns whether
     /// another call may get further without new input.
     pub fn advance(&mut self, cx: &mut Context<'_>) -> bool {
+        if self.stream.is_some() {
+            // After a broken frame, the connection only waits for the requests in flight.
+            return self.streaming_link().is_none()
+                && self.round.has_optional
+                && self.behind_stream(|router| router.skip_late_parts(cx.now));
+        }
         if self.round.has_optional && self.skip_late_parts(cx.now) {
             return true;
         }

@@ -1,5 +1,6 @@
 //! The router's handling of the frames that nodes send.
 
+use super::stream::UNLIMITED;
 use super::{Closure, Router};
 use crate::base::Millis;
 use crate::commands::gateway::fence::is_retryable;
@@ -17,6 +18,22 @@ impl<T: Default> Router<T> {
     /// # Errors
     /// If the link is unusable. The driver must then report [`super::LinkFailure::Ended`].
     pub fn receive(&mut self, at: usize, bytes: &[u8], now: Millis) -> Result<(), Malformed> {
+        let buffers_all = self.portion == UNLIMITED
+            && self.stream.is_none()
+            && self.links[at].framer.unbuffered.is_none();
+        match buffers_all {
+            true => self.receive_frames(at, bytes, now),
+            false => self.cut_through(at, bytes, now),
+        }
+    }
+
+    /// Handles the frames that `bytes` complete, and buffers the rest.
+    pub(super) fn receive_frames(
+        &mut self,
+        at: usize,
+        bytes: &[u8],
+        now: Millis,
+    ) -> Result<(), Malformed> {
         let mut framer = std::mem::take(&mut self.links[at].framer);
         let mut scratch = Vec::new();
         self.partial_bytes -= framer.buffered();
@@ -34,8 +51,9 @@ impl<T: Default> Router<T> {
         Ok(())
     }
 
-    #[inline]
-    fn on_reply(&mut self, at: usize, index: usize, reply: &[u8]) {
+    /// Handles a part's reply, which is empty if it has streamed.
+    #[inline(always)]
+    pub(super) fn on_reply(&mut self, at: usize, index: usize, reply: &[u8]) {
         let link = &mut self.links[at];
         let part = &self.round.parts[index];
         link.answered = link.answered.max(Some(part.request));
@@ -46,7 +64,7 @@ impl<T: Default> Router<T> {
         if part.traits.uses_data {
             self.outages.borrow_mut().end(link.node);
         }
-        match self.round.kind.filter(|_| reply[0] != b'-') {
+        match self.round.kind.filter(|_| reply.first() != Some(&b'-')) {
             Some(Kind::Watch) => {
                 link.watches = true;
                 self.modes.add_watch(part.target, link.node);

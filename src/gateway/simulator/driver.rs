@@ -163,6 +163,11 @@ impl Connection {
         if !self.router.is_busy() {
             self.retries_before = gateway.retries();
         }
+        self.router.set_portion(match env.portion_max {
+            Some(max) => 1 + env.rng.index(max),
+            None if env.rng.chance(0.1) => 1,
+            None => usize::MAX,
+        });
         self.client.send(&mut env.rng);
         let len = portion(self.client.unsent.len(), &mut env.rng);
         self.router.parser.feed(self.client.unsent.drain(..len).as_slice());
@@ -177,7 +182,9 @@ impl Connection {
         has_progressed |= !self.router.out.is_empty();
         self.router.out.drain(|bytes| self.client.receive(bytes, &mut env.checker));
         let held = self.router.held_bytes();
-        let is_bounded = held <= HELD_BOUND || gateway.retries() != self.retries_before;
+        // A router that streams holds no whole reply: only the last read of each link.
+        let bound = env.portion_max.map_or(HELD_BOUND, |max| 2 * max + NODES * READ_MAX);
+        let is_bounded = held <= bound || gateway.retries() != self.retries_before;
         assert!(is_bounded, "the router holds too much: {held} bytes");
         match self.router.next(self.has_left) {
             Next::Finish
@@ -224,9 +231,13 @@ impl Connection {
         has_progressed
     }
 
-    fn read(&mut self, at: usize, env: &Environment) -> Result<bool, LinkFailure> {
+    fn read(&mut self, at: usize, env: &mut Environment) -> Result<bool, LinkFailure> {
         if !self.router.wants(at) && env.flaw != Some(Flaw::AllLinksAreRead) {
             self.was_throttled = true;
+            return Ok(false);
+        }
+        // The memory account has no room in this turn.
+        if env.is_disturbed && self.router.would_hold(at) && env.rng.chance(0.3) {
             return Ok(false);
         }
         let Transport::Open(link) = &mut self.router.links[at].transport else { return Ok(false) };

@@ -10,6 +10,7 @@ use std::task::{Poll, Waker};
 
 use bytes::{Buf, BytesMut};
 
+use super::client::LARGE;
 use super::cluster::Health;
 use super::session::Session;
 use super::world::Environment;
@@ -131,7 +132,7 @@ impl Wire {
     /// Sends a message to the subscribed sessions.
     pub fn publish(&mut self) {
         for (session, _) in self.sessions.values_mut().filter(|it| it.0.is_subscribed) {
-            session.push("message", Value::bulk(b"last"));
+            session.push("message", Value::bulk(&[0; LARGE]));
         }
     }
 }

@@ -73,6 +73,10 @@ pub struct Environment {
     pub checker: Checker,
     pub settings: Settings,
     pub flaw: Option<Flaw>,
+    /// The largest portion that a router gets. With `None`, most turns have no memory limit.
+    pub portion_max: Option<usize>,
+    /// The period of changes and failures has not ended.
+    pub is_disturbed: bool,
     pub rng: Rng,
     pub now: Millis,
 }
@@ -103,7 +107,18 @@ impl<'a> World<'a> {
         let cluster = Cluster::new(&nodes, has_old_nodes, &mut rng);
         let wires = Vec::new();
         let now = Millis(1_000_000);
-        let env = Environment { cluster, wires, checker, settings, flaw, rng, now };
+        let portion_max = [None, None, Some(8), Some(4096)][rng.index(4)];
+        let env = Environment {
+            cluster,
+            wires,
+            checker,
+            settings,
+            flaw,
+            portion_max,
+            is_disturbed: true,
+            rng,
+            now,
+        };
         let gateway = |(node, server): (usize, &Arc<Server>)| {
             server.scripts.flush();
             server.stats.gateway.retries.store(0, std::sync::atomic::Ordering::Relaxed);
@@ -127,6 +142,7 @@ impl<'a> World<'a> {
             self.env.now = self.env.now + Millis(self.env.rng.below(12));
             self.step(0.7);
         }
+        self.env.is_disturbed = false;
         let leaves_one_dead = self.has_failures && self.env.rng.chance(0.5);
         self.env.cluster.settle(leaves_one_dead, &mut self.env.rng);
         let workers =
