@@ -84,6 +84,16 @@ impl Layout {
         other.first().is_some_and(|node| self.is_first(node.id))
     }
 
+    pub(super) fn has_primary_unknown_to(&self, other: &Layout) -> bool {
+        self.primaries.iter().any(|primary| !other.is_primary(primary.0))
+    }
+
+    /// Whether the node is a primary with slots that is not marked FAIL, so that other gateways may
+    /// reach it.
+    pub(super) fn is_serving(&self, id: NodeId) -> bool {
+        self.is_primary(id) && self.node(id).is_some_and(|node| !node.failed)
+    }
+
     pub(super) fn has_live_primaries_of(&self, other: &Layout) -> bool {
         let is_live = |id| self.live.iter().any(|primary| primary.0 == id);
         self.live.len() == other.live.len() && other.live.iter().all(|primary| is_live(primary.0))

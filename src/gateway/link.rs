@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use super::framer::Framer;
 use super::reply::ABORTED;
-use super::round::{Payload, least};
+use super::round::{PROBE, Payload, least};
 use crate::base::{Millis, NodeId};
 use crate::resp::scanner::{self, KILLED, Malformed, REFUSAL};
 use crate::resp::{Batch, Encoder, Proto, encode_command};
@@ -20,7 +20,10 @@ pub(super) struct Remote {
     /// The number of subscribed channels and patterns.
     pub channels: u32,
     pub shard_channels: u32,
+    /// The client's cache depends on the node's invalidations.
     pub tracks: bool,
+    /// The node tracks for the client, or will once it has run the requests in flight.
+    pub will_track: bool,
     pub has_written: bool,
     /// The number of replicas that had each of the link's writes when the node answered it. `None`
     /// before the first write is sent.
@@ -54,6 +57,9 @@ pub(super) enum Event<'a> {
     /// The reply of the part with this index.
     Reply(usize, &'a [u8]),
     Refused(usize, &'a [u8]),
+    TrackingBegan,
+    /// The node tracks with other options than the client's, or runs a request without tracking.
+    TrackingFailed,
 }
 
 /// A reply that is expected from the node.
@@ -65,7 +71,11 @@ enum Awaited {
     Script,
     /// The reply to PEER ACKS, which older nodes reject.
     Acks,
-    /// The reply to an optional part that was skipped.
+    /// The reply to the router's CLIENT TRACKING.
+    Tracking {
+        is_on: bool,
+    },
+    /// The reply to a probe, or to an optional part that was skipped.
     Late,
     /// The reply to MULTI or to a queued command.
     Queued,
@@ -76,6 +86,8 @@ enum Awaited {
 pub(crate) struct Link<T> {
     pub node: NodeId,
     pub(super) created: Millis,
+    /// When the node last sent something, or was probed.
+    pub(super) silent_since: Millis,
     /// The driver's connection to the node.
     pub transport: T,
     /// The requests that the driver must send.
@@ -103,6 +115,7 @@ impl<T: Default> Link<T> {
         Link {
             node,
             created,
+            silent_since: created,
             transport: T::default(),
             out: Encoder::default(),
             framer: Framer::default(),
@@ -154,7 +167,38 @@ impl<T: Default> Link<T> {
         skipped
     }
 
-    /// Whether the node has yet to answer a part that was skipped.
+    /// Asks the node whether it still answers. The link is late until it does.
+    pub(super) fn probe(&mut self, now: Millis) {
+        self.out.raw(PROBE);
+        self.awaited.push_back(Awaited::Late);
+        self.silent_since = now;
+    }
+
+    /// Sends an encoded CLIENT TRACKING. If the node refuses it, the fence also stops the requests
+    /// behind it.
+    #[cold]
+    pub(super) fn track(&mut self, request: &[u8], is_on: bool) {
+        self.resume();
+        self.out.raw(request);
+        self.awaited.push_back(Awaited::Tracking { is_on });
+        self.remote.will_track = is_on;
+    }
+
+    #[cold]
+    fn on_tracking_reply(&mut self, is_on: bool, frame: &[u8]) -> Option<Event<'static>> {
+        if frame[0] == b'+' {
+            let has_tracked = std::mem::replace(&mut self.remote.tracks, is_on);
+            return (is_on && !has_tracked).then_some(Event::TrackingBegan);
+        }
+        self.remote.will_track = false;
+        let has_parts = self.has_parts();
+        if frame[0] == REFUSAL && has_parts && self.failure.is_empty() {
+            self.failure = frame.to_vec();
+        }
+        (self.remote.tracks || (frame[0] != REFUSAL && has_parts)).then_some(Event::TrackingFailed)
+    }
+
+    /// Whether the node has yet to answer a probe, or a part that was skipped.
     pub(super) fn is_late(&self) -> bool {
         self.awaited.iter().any(|awaited| matches!(awaited, Awaited::Late))
     }
@@ -186,7 +230,7 @@ impl<T: Default> Link<T> {
 
     /// Sends the client's state, unless the node has this version.
     #[inline]
-    pub(super) fn update_state(&mut self, client: &Client, version: u64) {
+    pub(super) fn update_state(&mut self, client: &Client, version: u64, proto: Proto) {
         if std::mem::replace(&mut self.state_version, version) == version {
             return;
         }
@@ -196,7 +240,7 @@ impl<T: Default> Link<T> {
         self.command(&[
             b"STATE",
             db.as_bytes(),
-            if client.proto == Proto::Resp3 { b"3" } else { b"2" },
+            if proto == Proto::Resp3 { b"3" } else { b"2" },
             digit(client.flags.contains(ClientFlags::NO_EVICT)),
             digit(client.flags.contains(ClientFlags::NO_TOUCH)),
             &details.name,
@@ -307,11 +351,13 @@ impl<T: Default> Link<T> {
             (Awaited::Queued, b'-' | REFUSAL) if self.failure.is_empty() => {
                 self.failure = frame.to_vec();
             }
+            (Awaited::Tracking { is_on }, _) => return Ok(self.on_tracking_reply(is_on, frame)),
+            (Awaited::Late, _) => self.failure.clear(),
             (Awaited::Acks, _) => {
                 let acks = scanner::integer(frame).and_then(|it| u32::try_from(it).ok());
                 self.remote.acks = least(self.remote.acks, Some(acks.unwrap_or(0)));
             }
-            (Awaited::Peer | Awaited::Queued | Awaited::Script | Awaited::Late, _) => {}
+            (Awaited::Peer | Awaited::Queued | Awaited::Script, _) => {}
         }
         Ok(None)
     }

@@ -1,5 +1,8 @@
 //! Merging of the replies that several nodes give to one request.
 
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
 use bytes::BytesMut;
 
 use crate::resp::scanner::{self, END_OF_PUSHES};
@@ -28,6 +31,8 @@ pub(super) fn merge(how: Merge, frames: &[Vec<u8>], out: &mut Encoder) {
         (Merge::Any, None) => frames.iter().min_by_key(is_nil),
         (Merge::Sum, None) => return fold(frames.iter(), i64::saturating_add, out),
         (Merge::Min, None) => return fold(frames.iter(), i64::min, out),
+        (Merge::Newest, None) => return newest(frames, usize::MAX, out),
+        (Merge::Histograms, None) => return histograms(frames, out),
         (Merge::Elements, None) => {
             // Remove duplicates: two nodes may both report the keys of a slot that has just moved.
             let mut all: Vec<_> = frames.iter().flat_map(|it| scanner::elements(it)).collect();
@@ -42,6 +47,63 @@ pub(super) fn merge(how: Merge, frames: &[Vec<u8>], out: &mut Encoder) {
         Some(frame) => out.raw(frame),
         None => out.raw(UNEXPECTED),
     }
+}
+
+/// Writes the newest `count` entries of several slow logs. An entry's time is in seconds, so within
+/// a second the logs take turns, and a busy shard does not hide the others.
+pub(super) fn newest(frames: &[Vec<u8>], count: usize, out: &mut Encoder) {
+    let time = |entry: &[u8]| scanner::elements(entry).nth(1).and_then(scanner::integer);
+    let mut all = Vec::new();
+    for frame in frames {
+        let log: Vec<_> = scanner::elements(frame).collect();
+        for second in log.chunk_by(|one, other| time(one) == time(other)) {
+            all.extend(second.iter().enumerate().map(|(at, &it)| ((Reverse(time(it)), at), it)));
+        }
+    }
+    all.sort_by_key(|entry| entry.0);
+    all.truncate(count);
+    out.array(all.len());
+    all.iter().for_each(|entry| out.raw(entry.1));
+}
+
+/// Adds up replies to LATENCY HISTOGRAM. Their counts are cumulative, and omit empty buckets.
+fn histograms(frames: &[Vec<u8>], out: &mut Encoder) {
+    if let [only] = frames {
+        return out.raw(only);
+    }
+    let mut commands = BTreeMap::<&[u8], BTreeMap<i64, i64>>::new();
+    // A node repeats a command that the request has named twice.
+    for (name, fields) in frames.iter().flat_map(|it| pairs(it).collect::<BTreeMap<_, _>>()) {
+        let buckets = commands.entry(name).or_default();
+        let mut below = 0;
+        for (limit, count) in pairs(scanner::elements(fields).nth(3).unwrap_or_default()) {
+            let [limit, count] = [limit, count].map(|it| scanner::integer(it).unwrap_or(0));
+            let sum = buckets.entry(limit).or_default();
+            *sum = sum.saturating_add(count.saturating_sub(below));
+            below = count;
+        }
+    }
+    out.map(commands.len());
+    for (name, buckets) in commands {
+        out.raw(name);
+        out.map(2);
+        out.bulk(b"calls");
+        out.int(buckets.values().copied().fold(0, i64::saturating_add));
+        out.bulk(b"histogram_usec");
+        out.map(buckets.len());
+        let mut total = 0_i64;
+        for (limit, count) in buckets {
+            total = total.saturating_add(count);
+            out.int(limit);
+            out.int(total);
+        }
+    }
+}
+
+/// The entries of a map, in either protocol.
+fn pairs(frame: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
+    let mut elements = scanner::elements(frame);
+    std::iter::from_fn(move || elements.next().zip(elements.next()))
 }
 
 /// Writes an array that takes each element from the frame with the index in `order`.
@@ -102,6 +164,28 @@ fn combine(left: Value, right: Value, with: fn(i64, i64) -> i64) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn frame(lines: &str) -> Vec<u8> {
+        format!("{}\r\n", lines.replace(' ', "\r\n")).into_bytes()
+    }
+
+    #[test]
+    fn logs_merge_by_time_and_take_turns_within_a_second() {
+        let logs = ["*3 *2 :3 :50 *2 :2 :50 *2 :1 :10", "*2 *2 :9 :60 *2 :8 :50"].map(frame);
+        let mut out = Encoder::default();
+        newest(&logs, 3, &mut out);
+        assert_eq!(out.into_bytes(), frame("*3 *2 :9 :60 *2 :3 :50 *2 :8 :50"));
+    }
+
+    #[test]
+    fn histograms_with_different_buckets_add_up() {
+        let get = |calls: u32, buckets: &str| {
+            frame(&format!("*2 $3 get *4 $5 calls :{calls} $14 histogram_usec {buckets}"))
+        };
+        let mut out = Encoder::default();
+        histograms(&[get(5, "*4 :1 :2 :8 :5"), frame("*0"), get(1, "*2 :4 :1")], &mut out);
+        assert_eq!(out.into_bytes(), get(6, "*6 :1 :2 :4 :3 :8 :6"));
+    }
 
     #[test]
     fn key_that_two_nodes_have_is_listed_once() {

@@ -11,6 +11,7 @@
 //! | `outages` | since when each primary has been unavailable |
 //! | `link`, `framer` | the protocol with one node's session |
 //! | `pushes` | subscriptions and invalidations from several nodes |
+//! | `tracking` | the options of CLIENT TRACKING, which each link repeats |
 //! | `router` | one connection: it joins the above |
 //! | `trunk` | many links on one socket |
 
@@ -28,6 +29,7 @@ mod round;
 mod router;
 #[cfg(test)]
 mod simulator;
+mod tracking;
 pub(crate) mod trunk;
 
 pub(crate) use layout::Layout;
@@ -50,4 +52,13 @@ pub(crate) struct Context<'a> {
     pub buffers: &'a mut BufferPool,
     pub rng: &'a mut crate::base::Rng,
     pub now: Millis,
+}
+
+impl Context<'_> {
+    /// Counts an error reply that the router writes itself.
+    fn count_error(&self, text: &str) {
+        let worker = self.client.shared.worker();
+        self.server.stats.count_error(worker, text);
+        self.server.stats.worker(worker).errors.add(1);
+    }
 }

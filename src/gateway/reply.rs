@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use super::{info, merge};
+use super::{info, merge, tracking};
 use crate::resp::{Encoder, scanner};
 use crate::spec::Merge;
 
@@ -21,12 +21,43 @@ pub(super) enum Reply {
     ByKey(Vec<usize>),
     /// The reply of a split transaction, which has one part for each slot.
     Transaction(Vec<Element>),
-    Info,
+    Info {
+        /// The number of primaries that were asked.
+        asked: usize,
+    },
+    Answers(Box<Answers>),
+    /// The home session's tracking state, with this client ID as the target of its redirect.
+    Redirect(i64),
     /// For WAIT and WAITAOF: the minimum of the nodes' counts.
     Wait {
         /// If links with writes have closed, the number of replicas that are known to have those.
         closed_acks: Option<u32>,
     },
+}
+
+/// The rule for the replies of the other primaries that have answered, followed by that of the home
+/// session.
+#[derive(Debug)]
+pub(super) struct Answers {
+    pub merge: Merge,
+    /// The number of primaries.
+    pub shards: usize,
+    pub is_home_primary: bool,
+    /// The most entries of [`Merge::Newest`].
+    pub count: usize,
+}
+
+impl Answers {
+    fn write(&self, frames: &[Vec<u8>], out: &mut Encoder) {
+        let primaries = &frames[..frames.len() - usize::from(!self.is_home_primary)];
+        let counted = if primaries.is_empty() { frames } else { primaries };
+        match (self.merge, merge::error(counted)) {
+            // A counter that falls and returns would look like a burst of requests.
+            (Merge::Histograms, None) if primaries.len() < self.shards => out.map(0),
+            (Merge::Newest, None) => merge::newest(counted, self.count, out),
+            (how, _) => merge::merge(how, counted, out),
+        }
+    }
 }
 
 /// The source of one command's element in the reply of a split transaction.
@@ -64,7 +95,9 @@ impl Reply {
             },
             Reply::ByKey(order) => merge::by_key(order, frames, out),
             Reply::Transaction(elements) => write_transaction(elements, frames, out),
-            Reply::Info => info::merge(frames, out),
+            Reply::Info { asked } => info::write(frames, *asked, out),
+            Reply::Answers(answers) => answers.write(frames, out),
+            Reply::Redirect(id) => tracking::write_state(&frames[0], *id, out),
             Reply::Wait { closed_acks: None } => merge::merge(Merge::Min, frames, out),
             Reply::Wait { closed_acks: Some(acks) } => merge::at_most(*acks, frames, out),
         }

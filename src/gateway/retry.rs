@@ -18,6 +18,8 @@ const BLOCKED_MIN: Millis = Millis(500);
 pub(super) struct Refusal {
     pub reason: String,
     pub cause: Cause,
+    /// The node that has refused the part, or that is unavailable.
+    pub node: Option<NodeId>,
     /// The node may have been serving a blocking request until it refused it, for example because
     /// it lost the slot. False for TRYAGAIN, and for a part that reached no node.
     ends_service: bool,
@@ -43,7 +45,8 @@ pub(super) struct Redirect {
 impl Refusal {
     /// The refusal of a part that has not reached a node, or that can be retried at once.
     pub fn new(reason: String, cause: Cause) -> Refusal {
-        Refusal { reason, cause, ends_service: false }
+        let node = if let Cause::Outage(node) = cause { node } else { None };
+        Refusal { reason, cause, node, ends_service: false }
     }
 
     /// Reads the refusal frame of the node `from`.
@@ -58,7 +61,7 @@ impl Refusal {
             }
             None => Cause::Change,
         };
-        Refusal { ends_service: code != "TRYAGAIN", reason, cause }
+        Refusal { ends_service: code != "TRYAGAIN", reason, cause, node: Some(from) }
     }
 }
 
@@ -74,7 +77,7 @@ pub(super) enum Decision {
 pub(super) struct Situation {
     pub now: Millis,
     pub first_unsent: usize,
-    /// `gateway-timeout`.
+    /// The longest wait for the part's node.
     pub timeout: Millis,
     pub is_blocking: bool,
 }
@@ -99,6 +102,11 @@ impl Retry {
         if self.refused.as_ref().is_none_or(|(first, _)| part < *first) {
             self.refused = Some((part, refusal()));
         }
+    }
+
+    /// Starts the wait for the shard again, because the node's answer has been left unread.
+    pub fn restart_wait(&mut self, now: Millis) {
+        self.waiting.iter_mut().for_each(|waiting| waiting.1 = now);
     }
 
     pub fn pause_end(&self) -> Option<Millis> {

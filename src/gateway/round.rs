@@ -11,11 +11,16 @@ use crate::base::{Millis, NodeId, Slot};
 use crate::resp::Encoder;
 use crate::state::scripting::scripts::CachedScript;
 
+/// See [`Payload::probe`].
+pub(super) const PROBE: &[u8] = b"*2\r\n$4\r\nPEER\r\n$4\r\nACKS\r\n";
+
 /// The node that runs a part. Each attempt resolves it with the latest layout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Target {
     Home,
     First,
+    /// The first primary, unless the round has passed it over: see `Router::any_node`.
+    Any,
     Slot(Slot),
     /// This primary. If it no longer has slots, as after a failover, the current owner of the given
     /// slot, which used to be one of them.
@@ -60,6 +65,11 @@ impl Payload {
             Payload::Transaction(block) => &block.scripts,
             _ => &[],
         }
+    }
+
+    /// A request without any effect. Its reply shows that the node has run all earlier requests.
+    pub fn probe() -> Payload {
+        Payload::Encoded(PROBE.to_vec())
     }
 
     #[inline]
@@ -122,18 +132,11 @@ pub(super) enum Kind {
     WatchedExec,
     Subscribe,
     Unsubscribe,
-    Tracking(Tracking),
-}
-
-/// The mode of CLIENT TRACKING.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Tracking {
-    #[default]
-    Off,
-    On,
-    OptIn,
-    OptOut,
-    Broadcast,
+    ClientId,
+    /// CLIENT TRACKING, in the session that checks it.
+    Tracking,
+    /// The round after an accepted CLIENT TRACKING, which brings the change to the other sessions.
+    Spread,
 }
 
 #[derive(Debug)]
@@ -161,6 +164,10 @@ pub(super) struct Round {
     pub has_optional: bool,
     /// The start of the wait for the optional parts.
     pub optional_since: Millis,
+    /// The unavailable nodes that [`Target::Any`] no longer means.
+    pub passed_over: Vec<NodeId>,
+    /// The round has sent nothing yet, and waits until this time for the answer to a probe.
+    pub probe_end: Option<Millis>,
     requests: Vec<Request>,
     pub parts: Vec<Part>,
     /// The number of requests whose replies are written.
@@ -303,7 +310,9 @@ impl Round {
     pub fn answer(&mut self, index: usize, frame: &[u8], out: &mut Encoder) {
         let Part { request, target, .. } = self.parts[index];
         let Request { reply, parts, .. } = &self.requests[request];
-        if matches!(target, Target::Optional(_)) && !matches!(reply, Reply::Info) {
+        if matches!(target, Target::Optional(_))
+            && !matches!(reply, Reply::Info { .. } | Reply::Answers(_))
+        {
             self.set(index, State::Skipped);
         } else if request == self.written && parts.len() == 1 && matches!(reply, Reply::Relayed) {
             out.raw(frame);
@@ -361,7 +370,7 @@ impl Round {
     }
 }
 
-/// The lesser of two counts, of which either may be absent.
-pub(super) fn least(one: Option<u32>, other: Option<u32>) -> Option<u32> {
+/// The lesser of two values, of which either may be absent.
+pub(super) fn least<T: Ord>(one: Option<T>, other: Option<T>) -> Option<T> {
     one.into_iter().chain(other).min()
 }

@@ -1,9 +1,9 @@
 //! Gateway routes: the nodes that run a command for a gateway client, and how their replies merge.
 
-use super::{CommandSpec, Flags};
+use super::{Arity, CommandSpec, Flags};
 
-/// How the gateway runs a command. The *first primary* is the owner of the lowest assigned slot,
-/// and the *home session* is the client's session on the gateway's own node.
+/// How the gateway runs a command. The *first primary* is the one with the lowest slot that is not
+/// marked FAIL, and the *home session* is the client's session on the gateway's own node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Route {
     /// On the owner of its keys' slot.
@@ -12,9 +12,21 @@ pub enum Route {
     Split(Merge),
     /// On every primary with slots.
     AllShards(Merge),
-    /// On the first primary.
+    /// On the owners of the shard channels that follow its subcommand.
+    ChannelOwners(Merge),
+    /// On every primary that answers soon. If none does, the home session's reply counts.
+    Answering(Merge),
+    /// On the first primary, and nowhere else.
     First,
-    /// In the home session, because any node can answer it.
+    /// On the first primary or, once that has been unavailable for `gateway-outage-timeout`, on
+    /// another node.
+    Any,
+    /// Like [`Route::First`] if it names a client ID, which belongs to one node. Otherwise like
+    /// [`Route::Any`].
+    Clients,
+    /// Like [`Route::Any`]. The gateway remembers the reply, for CLIENT TRACKING REDIRECT.
+    ClientId,
+    /// In the home session, whatever the state of the node's data.
     Home,
     /// In the home session, because it uses the connection's own state.
     Session,
@@ -39,6 +51,8 @@ pub enum Route {
     Subscribe,
     Unsubscribe,
     Tracking,
+    /// In the session that checks the client's CLIENT TRACKING.
+    TrackingState,
     Caching,
 }
 
@@ -56,6 +70,10 @@ pub enum Merge {
     Min,
     /// The distinct elements of all arrays. For a split command: one for each of its keys.
     Elements,
+    /// The newest entries of all logs, as many as the argument after the subcommand asks for.
+    Newest,
+    /// The sum of each command's latency histograms.
+    Histograms,
 }
 
 impl CommandSpec {
@@ -72,13 +90,17 @@ impl CommandSpec {
             Some("agg_min" | "agg_logical_and") => Some(Merge::Min),
             Some(_) => None,
         };
-        let uses_state = Flags::WRITE | Flags::READONLY | Flags::NO_SCRIPT;
+        // A container has no behaviour of its own, and all nodes have the same help.
+        let is_constant = match self.subcommand() {
+            Some(name) => name == "help",
+            None => self.args.is_empty() && matches!(self.arity, Arity::AtLeast(2)),
+        };
         self.gateway.or(match tip("request_policy:") {
             None if !self.keys.is_empty() => Some(Route::Keys),
             _ if self.flags.contains(Flags::ADMIN) => Some(Route::Refused),
             Some("multi_shard") => merge.map(Route::Split),
             Some("all_shards" | "all_nodes") => merge.map(Route::AllShards),
-            None if !self.flags.intersects(uses_state) => Some(Route::First),
+            None if is_constant => Some(Route::Home),
             _ => None,
         })
     }

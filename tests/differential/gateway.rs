@@ -115,7 +115,11 @@ impl Filter {
         match command.route {
             // `Endpoint::call` takes these to the nodes.
             Route::Refused => command.flags.contains(Flags::ADMIN) && !is_nested,
-            Route::AllShards(_) | Route::Scan | Route::Info => !is_nested || self.tag.is_none(),
+            Route::AllShards(_)
+            | Route::Answering(_)
+            | Route::ChannelOwners(_)
+            | Route::Scan
+            | Route::Info => !is_nested || self.tag.is_none(),
             Route::Session | Route::Subscribe | Route::Unsubscribe | Route::Tracking => !is_nested,
             // The oracle has no replica to count.
             Route::Wait | Route::Ignored => false,
@@ -131,7 +135,10 @@ impl Filter {
         }
         let (Some(tag), Some(command)) = (self.tag, command(args)) else { return true };
         let needs_tag = self.is_nested || command.route == Route::Watch;
-        if !command.has_keys || !(needs_tag || matches!(command.route, Route::Split(_))) {
+        if !command.has_keys
+            || !(needs_tag
+                || matches!(command.route, Route::Split(_) | Route::Subscribe | Route::Unsubscribe))
+        {
             return true;
         }
         let mut slots = Vec::from_iter(needs_tag.then(|| Slot::of(tag.as_bytes())));
@@ -140,6 +147,9 @@ impl Filter {
                 Value::Bulk(key) => Slot::of(key),
                 other => panic!("{other} is no key"),
             })),
+            _ if matches!(command.route, Route::Subscribe | Route::Unsubscribe) => {
+                slots.extend(args[1..].iter().map(|channel| Slot::of(channel)));
+            }
             // A shard channel, or the first key of a malformed request.
             _ => slots.extend(args.get(1).map(|key| Slot::of(key))),
         }

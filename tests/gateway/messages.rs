@@ -68,3 +68,29 @@ fn migration_raises_keyspace_events_only_on_the_nodes_own_ports() {
         listener.check("=> :append");
     }
 }
+
+#[test]
+fn shard_channels_of_several_slots_are_confirmed_in_order() {
+    let nodes = gateway::primaries(&[]).nodes;
+    let [mut reader, mut writer] = [(); 2].map(|()| client(&nodes[1]));
+    reader.check(
+        r#"SSUBSCRIBE a b a c {a}x => ["ssubscribe", "a", (integer) 1]
+        => "b", (integer) 2]
+        => "a", (integer) 2]
+        => "c", (integer) 3]
+        => "{a}x", (integer) 4]"#,
+    );
+    for channel in ["a", "b", "c"] {
+        writer.check(&format!("SPUBLISH {channel} text => 1"));
+        reader.check(&format!(r#"=> ["smessage", "{channel}", "text"]"#));
+    }
+    writer.check(r#"PUBSUB SHARDNUMSUB a b => ["a", (integer) 1, "b", (integer) 1]"#);
+    reader.check(
+        r#"SUNSUBSCRIBE b d a c => ["sunsubscribe", "b", (integer) 3]
+        => "d", (integer) 3]
+        => "a", (integer) 2]
+        => "c", (integer) 1]
+        UNSUBSCRIBE => "unsubscribe"
+        PING => pong"#,
+    );
+}

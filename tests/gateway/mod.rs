@@ -2,12 +2,16 @@
 
 mod changes;
 mod failures;
+mod info;
+mod keyless;
 mod limits;
+mod matrix;
 mod messages;
 mod outages;
 mod relay;
 mod routing;
 mod state;
+mod tracking;
 mod transactions;
 mod trunks;
 mod upgrade;

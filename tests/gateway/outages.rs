@@ -63,7 +63,7 @@ fn messages_scripts_and_tracking_leave_out_a_failed_first_primary() {
     let mut subscriber = client(&nodes[1]);
     let mut other = client(&nodes[2]);
     subscriber.check("SUBSCRIBE news => 1\nPSUBSCRIBE __key* => 2");
-    other.check("HELLO 3 => proto\nCLIENT TRACKING on => +OK\nSCRIPT LOAD return(1) => \"");
+    other.check("HELLO 3 => proto\nCLIENT TRACKING on BCAST => +OK\nSCRIPT LOAD return(1) => \"");
     other.check("PUBLISH news hello => 1\nSET a 1 => +OK");
     subscriber.check("=> hello\n=> :set");
     // The subscriptions belong on the first primary again.
@@ -168,7 +168,7 @@ fn gateway_gives_up_a_primary_that_only_it_cannot_reach() {
             [(); 3].map(|()| Client::try_connect_to(entry).expect("the gateway"));
         reader.check("GET b => null");
         subscriber.check("SUBSCRIBE news => 1");
-        cache.check("HELLO 3 => proto\nCLIENT TRACKING on => +OK");
+        cache.check("HELLO 3 => proto\nCLIENT TRACKING on => +OK\nGET b => null");
         [reader, subscriber, cache]
     };
     let all_close = |mut clients: [Client; 3]| {

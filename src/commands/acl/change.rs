@@ -144,7 +144,7 @@ pub const ACL_GENPASS: Command = Command::new(
         arity: Arity::AtLeast(2),
         flags: Flags::NO_SCRIPT.union(Flags::LOADING).union(Flags::STALE),
         args: &[Arg::int("bits").optional()],
-        gateway: Some(Route::First),
+        gateway: Some(Route::Home),
         ..CommandSpec::BASE
     },
     acl_genpass,

@@ -22,7 +22,7 @@ pub const ACL_DRYRUN: Command = Command::new(
             Arg::string("command"),
             Arg::string("arg").optional().multiple(),
         ],
-        gateway: Some(Route::First),
+        gateway: Some(Route::Any),
         ..CommandSpec::BASE
     },
     acl_dryrun,

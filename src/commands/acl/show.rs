@@ -35,7 +35,7 @@ pub const ACL_CAT: Command = Command::new(
         arity: Arity::AtLeast(2),
         flags: Flags::NO_SCRIPT.union(Flags::LOADING).union(Flags::STALE),
         args: &[Arg::string("categoryname").optional()],
-        gateway: Some(Route::First),
+        gateway: Some(Route::Home),
         ..CommandSpec::BASE
     },
     acl_cat,
@@ -79,7 +79,7 @@ pub const ACL_GETUSER: Command = Command::new(
             list to their rule representation.",
             ),
         ],
-        gateway: Some(Route::First),
+        gateway: Some(Route::Any),
         ..CommandSpec::BASE
     },
     acl_getuser,
@@ -136,7 +136,7 @@ pub const ACL_LIST: Command = Command::new(
         group: Group::Server,
         arity: Arity::Exact(2),
         flags: FLAGS,
-        gateway: Some(Route::First),
+        gateway: Some(Route::Any),
         ..CommandSpec::BASE
     },
     acl_list,
@@ -158,7 +158,7 @@ pub const ACL_USERS: Command = Command::new(
         group: Group::Server,
         arity: Arity::Exact(2),
         flags: FLAGS,
-        gateway: Some(Route::First),
+        gateway: Some(Route::Any),
         ..CommandSpec::BASE
     },
     acl_users,
@@ -181,7 +181,7 @@ pub const ACL_WHOAMI: Command = Command::new(
         arity: Arity::Exact(2),
         flags: Flags::NO_SCRIPT.union(Flags::LOADING).union(Flags::STALE),
         plan: Plan::Batch,
-        gateway: Some(Route::First),
+        gateway: Some(Route::Home),
         ..CommandSpec::BASE
     },
     acl_whoami,

@@ -62,7 +62,7 @@ pub const CLIENT_ID: Command = Command::new(
         arity: Arity::Exact(2),
         flags: Flags::NO_SCRIPT.union(Flags::LOADING).union(Flags::STALE),
         plan: Plan::Batch,
-        gateway: Some(Route::First),
+        gateway: Some(Route::ClientId),
         ..CommandSpec::BASE
     },
     client_id,
@@ -82,7 +82,7 @@ pub const CLIENT_INFO: Command = Command::new(
         arity: Arity::Exact(2),
         flags: Flags::NO_SCRIPT.union(Flags::LOADING).union(Flags::STALE),
         tips: &["nondeterministic_output"],
-        gateway: Some(Route::First),
+        gateway: Some(Route::Any),
         ..CommandSpec::BASE
     },
     client_info,

@@ -91,7 +91,7 @@ pub const CLIENT_LIST: Command = Command::new(
             ("7.0.0", "Added `resp`, `multi-mem`, `rbs` and `rbp` fields."),
             ("7.0.3", "Added `ssub` field."),
         ],
-        gateway: Some(Route::First),
+        gateway: Some(Route::Clients),
         ..CommandSpec::BASE
     },
     client_list,
@@ -164,7 +164,7 @@ pub const CLIENT_KILL: Command = Command::new(
             ),
             ("6.2.0", "`LADDR` option."),
         ],
-        gateway: Some(Route::First),
+        gateway: Some(Route::Clients),
         ..CommandSpec::BASE
     },
     client_kill,

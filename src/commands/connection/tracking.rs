@@ -173,7 +173,7 @@ pub const CLIENT_GETREDIR: Command = Command::new(
         group: Group::Connection,
         arity: Arity::Exact(2),
         flags: FLAGS,
-        gateway: Some(Route::First),
+        gateway: Some(Route::TrackingState),
         ..CommandSpec::BASE
     },
     client_getredir,
@@ -193,7 +193,7 @@ pub const CLIENT_TRACKINGINFO: Command = Command::new(
         group: Group::Connection,
         arity: Arity::Exact(2),
         flags: FLAGS,
-        gateway: Some(Route::First),
+        gateway: Some(Route::TrackingState),
         ..CommandSpec::BASE
     },
     client_trackinginfo,

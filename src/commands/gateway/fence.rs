@@ -45,6 +45,15 @@ fn obstacle(cx: &Ctx<'_>, asked: AdmissionRequest<'_>, has_keys: bool) -> Option
     // this node would not notice that one is created on the migration's target.
     let mut watched = cx.execution.iter().flat_map(|it| it.watching.keys.keys());
     let is_first_write = asked.flags.contains(Flags::WRITE) && cx.client.peer.is_none();
+    let is_home = !cx.client.shared.is_gateway_link();
+    // The router marks the requests that it gives to the home session for want of a primary.
+    let is_stand_in = is_home && cx.client.peer.is_some();
+    let needs_no_data = match asked.command.route {
+        Route::Any | Route::ClientId | Route::Clients | Route::ChannelOwners(_) => true,
+        // With several shards, a script or transaction without keys cannot reach any.
+        Route::Keys | Route::Exec => cx.is_sharded() || !asked.flags.intersects(USES_DATA),
+        _ => false,
+    };
     match asked.command.route {
         Route::Refused => None, // a PEER command, or a change of the shared configuration
         _ if cx.client.flags.contains(ClientFlags::FENCED) => Some(FENCED),
@@ -54,6 +63,9 @@ fn obstacle(cx: &Ctx<'_>, asked: AdmissionRequest<'_>, has_keys: bool) -> Option
         Route::Home | Route::Session | Route::Reset | Route::Ping | Route::Info | Route::Multi => {
             None
         }
+        Route::Answering(_) | Route::Tracking | Route::TrackingState | Route::Caching => None,
+        Route::Unsubscribe if is_home => None,
+        _ if needs_no_data && is_stand_in => None,
         // Every node keeps the scripts of its gateway's clients.
         _ if super::is_script_flush(asked.command) => None,
         _ if cx.conditions.contains(Condition::REPLICA) => Some(NOT_PRIMARY),
@@ -63,7 +75,21 @@ fn obstacle(cx: &Ctx<'_>, asked: AdmissionRequest<'_>, has_keys: bool) -> Option
         // must flush first, or it would send old keys to the flushed target. The gateway retries
         // after all shards have replied.
         Route::AllShards(_) if is_first_write && view.is_importing_keys() => Some(MIGRATING),
+        _ if needs_no_data => None,
         _ => (view.state != State::Ok && asked.flags.intersects(USES_DATA)).then_some(DOWN),
+    }
+}
+
+/// The flags with which a request is checked against the node's state. A gateway's client sees the
+/// whole cluster, so its PING, for example, must not fail because this node loads its data.
+#[inline]
+#[must_use]
+pub fn checked_flags(cx: &Ctx<'_>, command: &Registered, flags: Flags) -> Flags {
+    let is_exempt = cx.client.flags.contains(ClientFlags::GATEWAY)
+        && matches!(command.route, Route::Home | Route::Ping | Route::Answering(_));
+    match is_exempt {
+        true => flags.difference(Flags::HEALTH_CHECK) | Flags::LOADING | Flags::STALE,
+        false => flags,
     }
 }
 

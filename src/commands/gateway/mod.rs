@@ -69,7 +69,18 @@ pub fn check_nested(command: &Registered, is_sharded: bool) -> CmdResult<()> {
     let reason = match command.route {
         _ if command.flags.contains(Flags::SHARES) => "it changes all nodes. Send it by itself",
         Route::Refused => return Err(not_offered(command)),
-        Route::AllShards(_) | Route::Scan | Route::Info | Route::Wait if is_sharded => {
+        // Monitoring tools read and reset logs in one transaction. They then see one shard's.
+        Route::AllShards(_) | Route::Answering(_) if command.flags.contains(Flags::ADMIN) => {
+            return Ok(());
+        }
+        Route::AllShards(_)
+        | Route::Answering(_)
+        | Route::ChannelOwners(_)
+        | Route::Scan
+        | Route::Info
+        | Route::Wait
+            if is_sharded =>
+        {
             "it would see only one shard. Send it by itself, or use a cluster with \
              cluster-single-shard yes"
         }

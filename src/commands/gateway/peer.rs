@@ -311,7 +311,9 @@ pub const ACKS: Command = Command::new(
     },
 );
 
-fn check_session(cx: &Ctx<'_>) -> CmdResult<()> {
+fn check_session(cx: &mut Ctx<'_>) -> CmdResult<()> {
+    // The command only prepares a client's request, which must count once.
+    cx.effects.calls = cx.effects.calls.saturating_sub(1);
     cx.client.flags.contains(ClientFlags::GATEWAY).then_some(()).ok_or(NOT_PROVED)
 }
 

@@ -82,7 +82,7 @@ pub const PFSELFTEST: Command = Command::new(
         group: Group::Hyperloglog,
         arity: Arity::Exact(1),
         flags: Flags::ADMIN.union(Flags::SYSTEM),
-        gateway: Some(Route::First),
+        gateway: Some(Route::Any),
         ..CommandSpec::BASE
     },
     pfselftest,

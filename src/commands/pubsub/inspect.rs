@@ -33,6 +33,7 @@ pub const PUBSUB_CHANNELS: Command = Command::new(
         arity: Arity::AtLeast(2),
         flags: FLAGS,
         args: PATTERN,
+        gateway: Some(Route::Any),
         ..CommandSpec::BASE
     },
     |cx, args| channels(cx, args, false),
@@ -76,6 +77,7 @@ pub const PUBSUB_NUMPAT: Command = Command::new(
         arity: Arity::Exact(2),
         flags: FLAGS,
         plan: Plan::Batch,
+        gateway: Some(Route::Any),
         ..CommandSpec::BASE
     },
     |cx, _| Ok(Reply::Int(cx.server.pubsub.patterns() as i64)),
@@ -92,6 +94,7 @@ pub const PUBSUB_NUMSUB: Command = Command::new(
         flags: FLAGS,
         args: &[Arg::string("channel").optional().multiple()],
         plan: Plan::BySize,
+        gateway: Some(Route::Any),
         ..CommandSpec::BASE
     },
     |cx, args| subscribers(cx, args, false),
@@ -109,7 +112,7 @@ pub const PUBSUB_SHARDNUMSUB: Command = Command::new(
         flags: FLAGS,
         args: &[Arg::string("shardchannel").optional().multiple()],
         plan: Plan::BySize,
-        gateway: Some(Route::AllShards(Merge::Sum)),
+        gateway: Some(Route::ChannelOwners(Merge::Sum)),
         ..CommandSpec::BASE
     },
     |cx, args| subscribers(cx, args, true),

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use crate::commands::{Args, Command, Ctx, Observers, Reply};
 use crate::resp::Value;
 use crate::spec::{
-    Arg, Arity, Channels, CmdResult, CommandSpec, Flags, Group, KeyFlags, KeySpec, Plan,
+    Arg, Arity, Channels, CmdResult, CommandSpec, Flags, Group, KeyFlags, KeySpec, Plan, Route,
 };
 use crate::state::{ClientShared, Published, clients::pubsub};
 
@@ -30,6 +30,7 @@ pub const PUBLISH: Command = Command::new(
         channels: Channels::First,
         args: &[Arg::string("channel"), Arg::string("message")],
         plan: Plan::Batch,
+        gateway: Some(Route::Any),
         ..CommandSpec::BASE
     },
     |cx, args| publish(cx, args, false),

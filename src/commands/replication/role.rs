@@ -113,7 +113,7 @@ pub const ROLE: Command = Command::new(
         arity: Arity::Exact(1),
         flags: Flags::NO_SCRIPT.union(Flags::LOADING).union(Flags::STALE).union(Flags::FAST),
         categories: Some(Categories::ADMIN.union(Categories::DANGEROUS)),
-        gateway: Some(Route::First),
+        gateway: Some(Route::Any),
         ..CommandSpec::BASE
     },
     role,
@@ -122,7 +122,9 @@ pub const ROLE: Command = Command::new(
 fn role(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> CmdResult<Reply> {
     let role = cx.server.replication.lock();
     let end = cx.server.log.end() as i64;
-    if let Some(upstream) = &role.upstream {
+    // A gateway's client must not discover other nodes: they would answer its reads with MOVED.
+    let is_shown = !cx.client.flags.contains(ClientFlags::GATEWAY);
+    if let Some(upstream) = role.upstream.as_ref().filter(|_| is_shown) {
         cx.out.array(5);
         cx.out.bulk(b"slave");
         cx.out.bulk(upstream.host.as_bytes());
@@ -134,8 +136,6 @@ fn role(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> CmdResult<Reply> {
     cx.out.array(3);
     cx.out.bulk(b"master");
     cx.out.int(end);
-    // A gateway's client must not discover replicas: they would answer its reads with MOVED.
-    let is_shown = !cx.client.flags.contains(ClientFlags::GATEWAY);
     let online = || role.replicas.values().filter(|it| is_shown && it.phase == Phase::Online);
     cx.out.array(online().count());
     for replica in online() {

@@ -3,7 +3,7 @@
 use super::cache::{ScriptCache, parse_sha};
 use crate::commands::{Args, Command, Ctx, Reply, help};
 use crate::keyspace::Reservations;
-use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group, Route};
+use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group, Merge, Route};
 use crate::state::scripting::scripts::{Form, Unkillable};
 
 const BASE: CommandSpec = CommandSpec {
@@ -36,6 +36,7 @@ pub const SCRIPT_LOAD: Command = Command::new(
         flags: Flags::NO_SCRIPT.union(Flags::STALE),
         args: &[Arg::string("script")],
         tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
+        gateway: Some(Route::Answering(Merge::Any)),
         ..BASE
     },
     load,
@@ -56,6 +57,7 @@ pub const SCRIPT_EXISTS: Command = Command::new(
         arity: Arity::AtLeast(3),
         args: &[Arg::string("sha1").multiple()],
         tips: &["request_policy:all_shards", "response_policy:agg_logical_and"],
+        gateway: Some(Route::Answering(Merge::Min)),
         ..BASE
     },
     exists,
@@ -77,7 +79,7 @@ pub const SCRIPT_SHOW: Command = Command::new(
         since: "8.0.0",
         arity: Arity::Exact(3),
         args: &[Arg::string("sha1")],
-        gateway: Some(Route::First),
+        gateway: Some(Route::Any),
         ..BASE
     },
     show,

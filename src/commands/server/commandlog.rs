@@ -2,7 +2,7 @@
 
 use super::slowlog::{read_count, write_entries};
 use crate::commands::{Args, Command, Ctx, Reply, help};
-use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group, Route};
+use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group, Merge, Route};
 use crate::state::{Server, SlowLog};
 
 const SUBCOMMAND: CommandSpec = CommandSpec {
@@ -55,7 +55,7 @@ pub const COMMANDLOG_GET: Command = Command::new(
         arity: Arity::Exact(4),
         args: &[Arg::int("count"), TYPE],
         tips: &["request_policy:all_nodes", "nondeterministic_output"],
-        gateway: Some(Route::First),
+        gateway: Some(Route::Answering(Merge::Newest)),
         ..SUBCOMMAND
     },
     commandlog_get,
@@ -73,7 +73,7 @@ pub const COMMANDLOG_LEN: Command = Command::new(
         summary: "Get the length of a command log",
         complexity: "O(1)",
         tips: &["request_policy:all_nodes", "response_policy:agg_sum", "nondeterministic_output"],
-        gateway: Some(Route::First),
+        gateway: Some(Route::Answering(Merge::Sum)),
         ..SUBCOMMAND
     },
     |cx, args| Ok(Reply::Int(read_log(cx.server, args)?.len() as i64)),
@@ -84,7 +84,7 @@ pub const COMMANDLOG_RESET: Command = Command::new(
         name: "commandlog|reset",
         summary: "Clear a command log",
         tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
-        gateway: Some(Route::First),
+        gateway: Some(Route::AllShards(Merge::Any)),
         ..SUBCOMMAND
     },
     |cx, args| {

@@ -37,7 +37,7 @@ pub const CONFIG_GET: Command = Command::new(
         flags: Flags::ADMIN.union(Flags::NO_SCRIPT).union(Flags::LOADING).union(Flags::STALE),
         args: &[Arg::block("parameter", &[Arg::string("parameter")]).multiple()],
         history: &[("7.0.0", "Added the ability to pass multiple pattern parameters in one call")],
-        gateway: Some(Route::First),
+        gateway: Some(Route::Any),
         ..CommandSpec::BASE
     },
     config_get,

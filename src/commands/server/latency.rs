@@ -2,7 +2,7 @@
 
 use crate::commands::{Args, Command, Ctx, Registered, Reply, help};
 use crate::resp::Encoder;
-use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group, Plan, Route};
+use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group, Merge, Plan, Route};
 use crate::state::Stats;
 use crate::state::metrics::histogram::{BUCKETS, bucket_limit};
 use crate::state::metrics::latency::Spikes;
@@ -36,7 +36,7 @@ pub const LATENCY_LATEST: Command = Command::new(
         flags: Flags::ADMIN.union(Flags::NO_SCRIPT).union(Flags::LOADING).union(Flags::STALE),
         tips: &["nondeterministic_output", "request_policy:all_nodes", "response_policy:special"],
         plan: Plan::Batch,
-        gateway: Some(Route::First),
+        gateway: Some(Route::Any),
         ..CommandSpec::BASE
     },
     latency_latest,
@@ -67,7 +67,7 @@ pub const LATENCY_HISTORY: Command = Command::new(
         flags: Flags::ADMIN.union(Flags::NO_SCRIPT).union(Flags::LOADING).union(Flags::STALE),
         args: &[Arg::string("event")],
         tips: &["nondeterministic_output", "request_policy:all_nodes", "response_policy:special"],
-        gateway: Some(Route::First),
+        gateway: Some(Route::Any),
         ..CommandSpec::BASE
     },
     latency_history,
@@ -95,7 +95,7 @@ pub const LATENCY_RESET: Command = Command::new(
         flags: Flags::ADMIN.union(Flags::NO_SCRIPT).union(Flags::LOADING).union(Flags::STALE),
         args: &[Arg::string("event").optional().multiple()],
         tips: &["request_policy:all_nodes", "response_policy:agg_sum"],
-        gateway: Some(Route::First),
+        gateway: Some(Route::Any),
         ..CommandSpec::BASE
     },
     latency_reset,
@@ -121,7 +121,7 @@ pub const LATENCY_GRAPH: Command = Command::new(
         flags: Flags::ADMIN.union(Flags::NO_SCRIPT).union(Flags::LOADING).union(Flags::STALE),
         args: &[Arg::string("event")],
         tips: &["nondeterministic_output", "request_policy:all_nodes", "response_policy:special"],
-        gateway: Some(Route::First),
+        gateway: Some(Route::Any),
         ..CommandSpec::BASE
     },
     latency_graph,
@@ -190,7 +190,7 @@ pub const LATENCY_DOCTOR: Command = Command::new(
         arity: Arity::Exact(2),
         flags: Flags::ADMIN.union(Flags::NO_SCRIPT).union(Flags::LOADING).union(Flags::STALE),
         tips: &["nondeterministic_output", "request_policy:all_nodes", "response_policy:special"],
-        gateway: Some(Route::First),
+        gateway: Some(Route::Any),
         ..CommandSpec::BASE
     },
     latency_doctor,
@@ -244,7 +244,7 @@ pub const LATENCY_HISTOGRAM: Command = Command::new(
         flags: Flags::ADMIN.union(Flags::NO_SCRIPT).union(Flags::LOADING).union(Flags::STALE),
         args: &[Arg::string("command").optional().multiple()],
         tips: &["nondeterministic_output", "request_policy:all_nodes", "response_policy:special"],
-        gateway: Some(Route::First),
+        gateway: Some(Route::Answering(Merge::Histograms)),
         ..CommandSpec::BASE
     },
     latency_histogram,

@@ -72,7 +72,7 @@ pub const MEMORY_STATS: Command = Command::new(
         group: Group::Server,
         arity: Arity::Exact(2),
         tips: &["nondeterministic_output", "request_policy:all_shards", "response_policy:special"],
-        gateway: Some(Route::First),
+        gateway: Some(Route::Any),
         ..CommandSpec::BASE
     },
     memory_stats,
@@ -141,7 +141,7 @@ pub const MEMORY_DOCTOR: Command = Command::new(
         group: Group::Server,
         arity: Arity::Exact(2),
         tips: &["nondeterministic_output", "request_policy:all_shards", "response_policy:special"],
-        gateway: Some(Route::First),
+        gateway: Some(Route::Any),
         ..CommandSpec::BASE
     },
     memory_doctor,
@@ -180,7 +180,7 @@ pub const MEMORY_MALLOC_STATS: Command = Command::new(
         group: Group::Server,
         arity: Arity::Exact(2),
         tips: &["nondeterministic_output", "request_policy:all_shards", "response_policy:special"],
-        gateway: Some(Route::First),
+        gateway: Some(Route::Any),
         ..CommandSpec::BASE
     },
     memory_malloc_stats,

@@ -17,6 +17,7 @@ pub const TIME: Command = Command::new(
         flags: Flags::LOADING.union(Flags::STALE).union(Flags::FAST),
         tips: &["nondeterministic_output"],
         plan: Plan::Batch,
+        gateway: Some(Route::Any),
         ..CommandSpec::BASE
     },
     time,
@@ -39,7 +40,7 @@ pub const LOLWUT: Command = Command::new(
         arity: Arity::AtLeast(1),
         flags: Flags::READONLY.union(Flags::FAST),
         args: &[Arg::int("version").token("VERSION").optional()],
-        gateway: Some(Route::First),
+        gateway: Some(Route::Any),
         ..CommandSpec::BASE
     },
     lolwut,

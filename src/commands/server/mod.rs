@@ -16,7 +16,7 @@ mod memory;
 mod misc;
 mod module;
 mod save;
-mod slowlog;
+pub(crate) mod slowlog;
 
 pub use digest::value_digest;
 

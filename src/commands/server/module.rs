@@ -49,7 +49,7 @@ pub const MODULE_LIST: Command = Command::new(
         flags: Flags::ADMIN.union(Flags::NO_SCRIPT),
         tips: &["nondeterministic_output_order"],
         plan: Plan::Batch,
-        gateway: Some(Route::First),
+        gateway: Some(Route::Any),
         ..CommandSpec::BASE
     },
     module_list,

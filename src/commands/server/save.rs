@@ -2,7 +2,9 @@
 
 use crate::commands::{Args, Command, Ctx, Reply};
 use crate::keyspace::Reservations;
-use crate::spec::{Arg, Arity, Categories, CmdError, CmdResult, CommandSpec, Flags, Group, Plan};
+use crate::spec::{
+    Arg, Arity, Categories, CmdError, CmdResult, CommandSpec, Flags, Group, Plan, Route,
+};
 use crate::state::Request;
 use crate::state::control::{SnapshotRequest, Start};
 
@@ -87,6 +89,7 @@ pub const LASTSAVE: Command = Command::new(
         categories: Some(Categories::ADMIN.union(Categories::DANGEROUS)),
         tips: &["nondeterministic_output"],
         plan: Plan::Batch,
+        gateway: Some(Route::Any),
         ..CommandSpec::BASE
     },
     lastsave,

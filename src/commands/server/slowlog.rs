@@ -2,11 +2,11 @@
 
 use crate::commands::{Args, Command, Ctx, Reply, help};
 use crate::resp::Encoder;
-use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group, Plan, Route};
+use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group, Merge, Plan, Route};
 use crate::state::SlowEntry;
 
 /// The default number of entries that SLOWLOG GET returns.
-const SHOWN: usize = 10;
+pub const SHOWN: usize = 10;
 
 pub const SLOWLOG: Command = Command::new(
     CommandSpec {
@@ -38,7 +38,7 @@ pub const SLOWLOG_GET: Command = Command::new(
         args: &[Arg::int("count").optional()],
         tips: &["request_policy:all_nodes", "nondeterministic_output"],
         history: &[("4.0.0", "Added client IP address, port and name to the reply.")],
-        gateway: Some(Route::First),
+        gateway: Some(Route::Answering(Merge::Newest)),
         ..CommandSpec::BASE
     },
     slowlog_get,
@@ -82,7 +82,7 @@ pub const SLOWLOG_LEN: Command = Command::new(
         flags: Flags::ADMIN.union(Flags::LOADING).union(Flags::STALE),
         tips: &["request_policy:all_nodes", "response_policy:agg_sum", "nondeterministic_output"],
         plan: Plan::Batch,
-        gateway: Some(Route::First),
+        gateway: Some(Route::Answering(Merge::Sum)),
         ..CommandSpec::BASE
     },
     slowlog_len,
@@ -102,7 +102,7 @@ pub const SLOWLOG_RESET: Command = Command::new(
         arity: Arity::Exact(2),
         flags: Flags::ADMIN.union(Flags::LOADING).union(Flags::STALE),
         tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
-        gateway: Some(Route::First),
+        gateway: Some(Route::AllShards(Merge::Any)),
         ..CommandSpec::BASE
     },
     slowlog_reset,

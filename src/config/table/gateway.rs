@@ -19,6 +19,7 @@ macro_rules! gateway {
 
             /// Milliseconds from the start of a shard's outage after which its gateway requests
             /// fail at once, so that they no longer delay other requests on their connections.
+            /// Requests that need no particular shard, such as PUBLISH, then move to another node.
             /// Zero, or a value above `gateway-timeout`, means `gateway-timeout`.
             gateway_outage_timeout: Millis = Millis::ZERO, Int(0..=i64::MAX),
                 AtRuntime + OURS + SHARED;

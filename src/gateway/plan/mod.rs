@@ -4,39 +4,47 @@
 
 mod keys;
 mod scripts;
+mod subscriptions;
+mod tracking;
 mod transaction;
 mod watch;
 
 use self::transaction::Transaction;
 use self::watch::Watch;
 use super::link::Remote;
-use super::pushes::may_match_events;
-use super::reply::Reply;
-use super::round::{Kind, Payload, Round, Target, Tracking, Traits};
+use super::reply::{Answers, Reply};
+use super::round::{Kind, Payload, Round, Target, Traits};
+use super::tracking::{Mode, Options, Recipient};
 use super::{Context, Layout};
 use crate::base::number::parse_i64;
-use crate::base::{NodeId, Slot};
+use crate::base::{Millis, NodeId, Slot};
 use crate::commands::admission::{self, Latest};
 use crate::commands::gateway::fence::USES_DATA;
 use crate::commands::gateway::{not_offered, scan::Cursor};
 use crate::commands::scan::read_cursor;
+use crate::commands::server::slowlog;
 use crate::commands::{Registered, permission};
-use crate::resp::{Encoder, RawRequest, encode_command};
-use crate::spec::{Channels, CmdError, CmdResult, Flags, Group, Merge, Route};
+use crate::resp::{Encoder, RawRequest};
+use crate::spec::{CmdError, CmdResult, Flags, Group, Merge, Route};
 
-const OK: &[u8] = b"+OK\r\n";
-const NO_REDIRECT: CmdError = CmdError::text(
-    "ERR REDIRECT needs cluster-single-shard yes on the gateway, because a client ID belongs to \
-     one node. Use RESP3 (HELLO 3) without REDIRECT",
-);
+pub(super) const OK: &[u8] = b"+OK\r\n";
 
 /// The state of a connection that the gateway keeps itself, instead of a node. RESET clears all of
-/// it except `closed_acks`.
+/// it except `closed_acks` and `id`.
 #[derive(Debug, Default)]
 pub(super) struct Modes {
     transaction: Option<Box<Transaction>>,
     pub watch: Option<Watch>,
-    pub tracking: Tracking,
+    /// `None` while tracking is off.
+    pub tracking: Option<Box<Options>>,
+    /// The options of the latest CLIENT TRACKING, until they take effect or are rejected.
+    pub next_tracking: Option<Box<Options>>,
+    /// Since when a client with BCAST has missed the invalidations of a primary.
+    pub gap_since: Option<Millis>,
+    /// The client is a RESP2 subscriber that has redirected invalidations to itself. Its links use
+    /// RESP3, because a RESP2 session would need a redirect and a subscription on its own node.
+    pub translates_pushes: bool,
+    pub id: Option<ClientId>,
     /// CLIENT CACHING applies to the next request.
     is_caching: bool,
     /// The client has made a subscription that can match keyspace events. Cleared when it has no
@@ -45,6 +53,14 @@ pub(super) struct Modes {
     /// If links with writes have closed since the last WAIT, the number of replicas that are known
     /// to have those writes.
     pub closed_acks: Option<u32>,
+}
+
+/// The latest reply to CLIENT ID.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct ClientId {
+    pub number: i64,
+    /// It came from another node than the first primary.
+    pub has_moved: bool,
 }
 
 /// The result of planning a request.
@@ -127,10 +143,11 @@ impl<'p> Planner<'p, '_> {
             Some(_) => Kind::Slots,
             None => Kind::First,
         };
+        let target = slot.map_or_else(|| self.target_without_slot(call), Target::Slot);
         if call.command.spec.group == Group::Scripting {
-            return Ok(self.call_script(call, kind, owner_of(slot)));
+            return Ok(self.call_script(call, kind, target));
         }
-        Ok(self.relay(call, kind, owner_of(slot)))
+        Ok(self.relay(call, kind, target))
     }
 
     #[inline(never)]
@@ -154,20 +171,30 @@ impl<'p> Planner<'p, '_> {
                 shards.rotate_left(start);
                 self.fan_out(call, Kind::Barrier, Reply::Merged(merge), shards)
             }
-            Route::First | Route::AllShards(_) | Route::Keys | Route::Split(_) => {
-                self.relay(call, Kind::First, Target::First)
-            }
+            Route::ChannelOwners(merge) => self.ask_channel_owners(call, merge),
+            Route::Answering(merge) => self.ask_primaries(call, merge),
+            Route::First
+            | Route::Any
+            | Route::Clients
+            | Route::AllShards(_)
+            | Route::Keys
+            | Route::Split(_) => self.relay(call, Kind::First, self.target_without_slot(call)),
+            Route::ClientId => self.relay(call, Kind::ClientId, Target::Any),
             Route::Ping => match (self.nodes_with)(Remote::is_subscribed).first() {
-                Some(&node) => self.relay(call, Kind::Barrier, node),
-                None => self.relay(call, Kind::Home, Target::Home),
+                Some(&node) if !self.modes.translates_pushes => {
+                    self.relay(call, Kind::Barrier, node)
+                }
+                _ => self.relay(call, Kind::Home, Target::Home),
             },
             Route::Home => self.relay(call, Kind::Home, Target::Home),
             Route::Session => self.relay(call, session_kind(call), Target::Home),
             Route::Reset => self.relay(call, Kind::Reset, Target::Home),
             Route::Ignored => self.reply(OK),
             Route::Info => {
-                let primaries = self.layout.primaries.iter().map(|it| Target::Optional(it.0));
-                self.fan_out(call, Kind::Info, Reply::Info, primaries.chain([Target::Home]))
+                let primaries = super::info::primaries(call.request, self.layout);
+                let reply = Reply::Info { asked: primaries.len() };
+                let targets = primaries.into_iter().map(Target::Optional).chain([Target::Home]);
+                self.fan_out(call, Kind::Info, reply, targets)
             }
             Route::Scan => {
                 let cursor = Cursor::from_number(read_cursor(call.request.arg(1))?);
@@ -179,9 +206,10 @@ impl<'p> Planner<'p, '_> {
             Route::Discard => self.discard(),
             Route::Watch => self.watch(call)?,
             Route::Unwatch => self.unwatch(),
-            Route::Subscribe => self.subscribe(call)?,
-            Route::Unsubscribe => self.unsubscribe(call)?,
+            Route::Subscribe => self.subscribe(call),
+            Route::Unsubscribe => self.unsubscribe(call),
             Route::Tracking => self.tracking(call)?,
+            Route::TrackingState => self.tracking_state(call),
             Route::Caching => self.caching(call),
         })
     }
@@ -236,10 +264,7 @@ impl<'p> Planner<'p, '_> {
     fn fail(&mut self, error: &CmdError) -> Planned {
         let mut out = Encoder::default();
         out.error(error.wire());
-        let stats = &self.cx.server.stats;
-        let worker = self.cx.client.shared.worker();
-        stats.count_error(worker, &error.to_string());
-        stats.worker(worker).errors.add(1);
+        self.cx.count_error(&error.to_string());
         self.reply(out.into_bytes())
     }
 
@@ -257,69 +282,53 @@ impl<'p> Planner<'p, '_> {
     }
 
     fn wait(&mut self, call: &Call<'_>) -> Planned {
-        let nodes = or_first((self.nodes_with)(|it| it.has_written));
+        let nodes = or((self.nodes_with)(|it| it.has_written), Target::Any);
         self.fan_out(call, Kind::Wait, Reply::Wait { closed_acks: self.modes.closed_acks }, nodes)
     }
 
-    fn subscribe(&mut self, call: &Call<'_>) -> CmdResult<Planned> {
-        let Call { command, request, index } = *call;
-        let mut parts = vec![(owner_of(self.slot_of(call)?), Payload::Request(index))];
-        let is_pattern = command.spec.channels == Channels::Patterns;
-        let mut events = vec![request.arg(0)];
-        events.extend(request.args().skip(1).filter(|name| may_match_events(name, is_pattern)));
-        let wants_events = events.len() > 1 && self.is_sharded() && !command.has_keys;
-        if wants_events {
-            let others = shards(&self.layout.live).into_iter().skip(1);
-            parts.extend(others.map(|it| (it, Payload::Encoded(encode_command(&events)))));
-        }
-        let planned = self.add((Kind::Subscribe, command.flags), Reply::Merged(Merge::Any), parts);
-        self.modes.wants_events |= wants_events && planned == Planned::Added;
-        Ok(planned)
+    /// Plans a request for the primaries that answer soon, and for the home session.
+    fn ask_primaries(&mut self, call: &Call<'_>, merge: Merge) -> Planned {
+        let layout = self.layout;
+        let home = layout.view.my_id();
+        let count = call.request.get(2).and_then(parse_i64);
+        let reply = Reply::Answers(Box::new(Answers {
+            merge,
+            shards: layout.primaries.len(),
+            is_home_primary: layout.is_primary(home),
+            count: count.map_or(slowlog::SHOWN, |it| usize::try_from(it).unwrap_or(usize::MAX)),
+        }));
+        let others = layout.primaries.iter().filter(|primary| primary.0 != home);
+        let targets = others.map(|primary| Target::Optional(primary.0)).chain([Target::Home]);
+        self.fan_out(call, Kind::Barrier, reply, targets)
     }
 
-    fn unsubscribe(&mut self, call: &Call<'_>) -> CmdResult<Planned> {
-        let nodes = match self.slot_of(call)? {
-            Some(slot) => vec![Target::Slot(slot)],
-            None if call.command.has_keys => (self.nodes_with)(|it| it.shard_channels > 0),
-            None => (self.nodes_with)(|it| it.channels > 0),
+    /// The target of a request without a slot.
+    #[inline]
+    fn target_without_slot(&self, call: &Call<'_>) -> Target {
+        let is_id =
+            |arg: &[u8]| arg.eq_ignore_ascii_case(b"id") || arg.eq_ignore_ascii_case(b"not-id");
+        let may_move = match call.command.route {
+            // On a single shard, requests with keys have no slot either.
+            Route::Keys | Route::Split(_) => self.is_sharded(),
+            Route::Clients => !call.request.args().any(is_id),
+            Route::Any | Route::ClientId | Route::Home | Route::Ping | Route::Unwatch => true,
+            _ => false,
         };
-        Ok(self.fan_out(call, Kind::Unsubscribe, Reply::Merged(Merge::Any), or_first(nodes)))
-    }
-
-    /// Plans CLIENT TRACKING. The mode takes effect if the nodes accept the arguments.
-    fn tracking(&mut self, call: &Call<'_>) -> CmdResult<Planned> {
-        let mut mode = Tracking::On;
-        let mut options = call.request.args().skip(3);
-        while let Some(option) = options.next() {
-            match &option.to_ascii_uppercase()[..] {
-                b"REDIRECT" if self.is_sharded() => return Err(NO_REDIRECT),
-                b"REDIRECT" | b"PREFIX" => _ = options.next(),
-                b"OPTIN" => mode = Tracking::OptIn,
-                b"OPTOUT" => mode = Tracking::OptOut,
-                b"BCAST" => mode = Tracking::Broadcast,
-                _ => {}
-            }
-        }
-        let is_on = call.request.arg(2).eq_ignore_ascii_case(b"on");
-        let kind = Kind::Tracking(if is_on { mode } else { Tracking::Off });
-        Ok(self.fan_out(call, kind, Reply::Merged(Merge::Any), shards(&self.layout.live)))
-    }
-
-    fn caching(&mut self, call: &Call<'_>) -> Planned {
-        match (self.modes.tracking, &call.request.arg(2).to_ascii_uppercase()[..]) {
-            (Tracking::OptIn, b"YES") | (Tracking::OptOut, b"NO") => {
-                self.modes.is_caching = true;
-                self.reply(OK)
-            }
-            // The request is invalid. Forward it, so that a node produces the error reply.
-            _ => self.relay(call, Kind::First, Target::First),
-        }
+        if may_move { Target::Any } else { Target::First }
     }
 }
 
 impl Modes {
     pub fn reset(&mut self) {
-        *self = Modes { closed_acks: self.closed_acks, ..Modes::default() };
+        *self = Modes { closed_acks: self.closed_acks, id: self.id, ..Modes::default() };
+    }
+
+    pub fn tracking_mode(&self) -> Mode {
+        self.tracking.as_ref().map_or(Mode::Off, |options| options.mode)
+    }
+
+    pub fn recipient(&self) -> Recipient {
+        self.tracking.as_ref().map_or(Recipient::Direct, |options| options.recipient)
     }
 }
 
@@ -339,7 +348,7 @@ fn may_write(flags: Flags) -> bool {
 /// A target for each of these primaries. If there is none, the only target is `Target::First`, so
 /// the request waits until a primary has slots.
 fn shards(primaries: &[(NodeId, Slot)]) -> Vec<Target> {
-    or_first(primaries.iter().map(|&(id, slot)| Target::Shard(id, slot)).collect())
+    or(primaries.iter().map(|&(id, slot)| Target::Shard(id, slot)).collect(), Target::First)
 }
 
 #[inline]
@@ -347,8 +356,8 @@ fn owner_of(slot: Option<Slot>) -> Target {
     slot.map_or(Target::First, Target::Slot)
 }
 
-fn or_first(targets: Vec<Target>) -> Vec<Target> {
-    if targets.is_empty() { vec![Target::First] } else { targets }
+fn or(targets: Vec<Target>, fallback: Target) -> Vec<Target> {
+    if targets.is_empty() { vec![fallback] } else { targets }
 }
 
 #[cfg(test)]
@@ -362,7 +371,9 @@ mod tests {
         let lacking = all.filter(|command| match command.spec.route() {
             None => true,
             Some(Route::Split(_)) => !matches!(command.key_range, Some((1, ..0, _))),
-            Some(Route::First | Route::AllShards(_)) => command.has_keys,
+            Some(Route::First | Route::Any | Route::AllShards(_) | Route::Answering(_)) => {
+                command.has_keys
+            }
             Some(_) => false,
         });
         let names: Vec<_> = lacking.map(|command| command.spec.name).collect();

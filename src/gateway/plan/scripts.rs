@@ -32,7 +32,6 @@ impl Planner<'_, '_> {
         if !self.round.admits(Kind::Barrier) {
             return Planned::Later;
         }
-        self.note_script(call);
         let targets = shards(&self.layout.live).into_iter();
         let mut parts: Vec<_> = targets.map(|it| (it, Payload::Request(call.index))).collect();
         if is_script_flush(call.command) {

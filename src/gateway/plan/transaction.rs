@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::keys::Pieces;
-use super::{Call, Modes, OK, Planned, Planner, may_write, owner_of, session_kind};
+use super::{Call, Modes, OK, Planned, Planner, may_write, session_kind};
 use crate::base::Slot;
 use crate::commands::gateway::{CROSS_SLOT, check_nested, is_script_flush};
 use crate::gateway::reply::{Element, Reply, SplitElement};
@@ -41,6 +41,8 @@ pub(super) struct Transaction {
     /// The transaction must have one block. A message, for example, could otherwise overtake the
     /// writes that it announces.
     is_indivisible: bool,
+    /// The target of a block without a slot. It may move only if each of its commands may.
+    without_slot: Target,
     flushes_scripts: bool,
     has_failed: bool,
     /// The kind of a SELECT that it has refused. Its EXEC counts as that SELECT.
@@ -56,6 +58,7 @@ impl Transaction {
             bytes: 0,
             flags: Flags::empty(),
             is_indivisible: false,
+            without_slot: Target::Any,
             flushes_scripts: false,
             has_failed: false,
             select: None,
@@ -156,6 +159,7 @@ impl Planner<'_, '_> {
             (Err(_), Route::Split(_)) if !self.is_indivisible() => return Err(NOT_SPLIT),
             (slot, _) => (slot?, None),
         };
+        let needs_first = slot.is_none() && self.target_without_slot(call) == Target::First;
         let is_scripting = command.spec.group == Group::Scripting;
         let script = is_scripting.then(|| self.note_script(call)).flatten();
         if let Some(transaction) = self.modes.transaction.as_mut().filter(|it| !it.has_failed) {
@@ -165,6 +169,9 @@ impl Planner<'_, '_> {
                 let scripts = &mut transaction.add_whole(call, slot).scripts;
                 let script = script.filter(|it| !scripts.iter().any(|old| Arc::ptr_eq(old, it)));
                 scripts.extend(script);
+            }
+            if needs_first {
+                transaction.without_slot = Target::First;
             }
             transaction.flags |= command.flags;
             transaction.flushes_scripts |= is_script_flush(command);
@@ -212,6 +219,8 @@ impl Planner<'_, '_> {
         }
         let flushes =
             if transaction.flushes_scripts { self.flushes_of_other_nodes() } else { Vec::new() };
+        let without_slot = transaction.without_slot;
+        let owner_of = |slot: Option<Slot>| slot.map_or(without_slot, Target::Slot);
         let target = |slot| watch.map_or(Some(owner_of(slot)), |it| it.node.map(Target::Node));
         let (reply, blocks) = transaction.finish();
         let parts = blocks.filter_map(|(slot, payload)| Some((target(slot)?, payload)));

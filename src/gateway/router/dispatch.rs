@@ -13,7 +13,7 @@ use crate::cluster::view::ViewNode;
 use crate::gateway::Context;
 use crate::gateway::link::{Hints, Link};
 use crate::gateway::retry::{Cause, Decision, Redirect, Refusal, Retry, Situation};
-use crate::gateway::round::{Kind, State, Target, Tracking, least};
+use crate::gateway::round::{Kind, Round, State, Target, least};
 use crate::resp::Encoder;
 use crate::script::Sha;
 
@@ -34,10 +34,15 @@ impl<T: Default> Router<T> {
     ) {
         self.attempt_version = self.layout.slots_version;
         let mut supplied = Supplied::new();
+        let mut previous = None;
         for _ in 0..count {
             let Some(index) = self.round.next_unsent(range.clone()) else { return };
             range.start = index + 1;
             let target = self.round.parts[index].target;
+            // No fence keeps the order between parts that have moved and those that cannot.
+            if !self.round.passed_over.is_empty() && *previous.get_or_insert(target) != target {
+                return;
+            }
             let redirect =
                 redirect.take().filter(|_| matches!(target, Target::Slot(_) | Target::First));
             let node = self.node_of(redirect.map_or(target, |it| Target::Node(it.node)));
@@ -67,6 +72,7 @@ impl<T: Default> Router<T> {
         match target {
             Target::Home => Some(layout.view.node(layout.view.me)),
             Target::First => layout.first(),
+            Target::Any => self.any_node(),
             Target::Shard(id, _) if layout.is_primary(id) => layout.node(id),
             Target::Slot(slot) | Target::Shard(_, slot) => layout.owner(slot),
             Target::Node(id) | Target::Optional(id) => layout.node(id),
@@ -86,6 +92,16 @@ impl<T: Default> Router<T> {
         }
     }
 
+    /// The index of the link to a node, which is added if there is none.
+    #[inline]
+    pub(super) fn link_to(&mut self, node: NodeId, now: Millis) -> usize {
+        self.links.iter().position(|link| link.node == node).unwrap_or_else(|| {
+            self.links.reserve_exact(1);
+            self.links.push(Link::new(node, now));
+            self.links.len() - 1
+        })
+    }
+
     #[inline]
     fn send(
         &mut self,
@@ -94,21 +110,21 @@ impl<T: Default> Router<T> {
         is_asking: bool,
         supplied: &mut Supplied,
     ) {
-        let at = self.links.iter().position(|link| link.node == node).unwrap_or_else(|| {
-            self.links.reserve_exact(1);
-            self.links.push(Link::new(node, cx.now));
-            self.links.len() - 1
-        });
+        let at = self.link_to(node, cx.now);
+        self.links[at].out.borrow(cx.buffers);
+        self.update_state(at, cx.client);
+        let target = self.round.parts[index].target;
+        if self.modes.tracking.is_some()
+            && !matches!(target, Target::Home | Target::Any | Target::Optional(_))
+        {
+            self.track(at);
+            if self.closure.is_some() {
+                return;
+            }
+        }
         let link = &mut self.links[at];
         let part = &self.round.parts[index];
-        let needs_tracking = self.modes.tracking != Tracking::Off
-            && !matches!(part.target, Target::Home | Target::Shard(..) | Target::Optional(_));
-        if needs_tracking && !link.remote.tracks {
-            return self.close(Closure::PrimaryChanged);
-        }
-        link.out.borrow(cx.buffers);
         if at != HOME {
-            link.update_state(cx.client, self.state_version);
             for script in part.payload.scripts() {
                 if supplied.insert((at, script.sha)) {
                     link.supply(script);
@@ -118,7 +134,9 @@ impl<T: Default> Router<T> {
         if part.traits.may_write {
             link.before_write(cx.settings.min_replicas_to_ack, at == HOME);
         }
-        let reports_wait = self.retry.is_some() && self.round.is_full();
+        // Only a request that has waited for a primary may run on a node that is none.
+        let reports_wait = (self.retry.is_some() && self.round.is_full())
+            || (matches!(target, Target::Any) && at == HOME && !self.layout.is_primary(node));
         let hints = Hints {
             is_asking,
             is_caching: part.traits.is_caching,
@@ -140,13 +158,13 @@ impl<T: Default> Router<T> {
             (Target::Optional(_), _) | (Target::Node(_), Some(Kind::WatchedExec)) => {
                 return self.round.set(index, State::Skipped);
             }
-            // This node can no longer count the replicas of its writes. WAIT still runs on the
-            // first primary, which provides the reply's format and blocks as WAIT would.
+            // This node can no longer count the replicas of its writes. WAIT still runs on
+            // another primary, which provides the reply's format and blocks as WAIT would.
             (Target::Node(node), Some(Kind::Wait)) => {
                 let link = self.links.iter().find(|link| link.node == node);
                 let acks = link.and_then(|link| link.remote.acks_after_close());
                 self.round.limit_wait(least(acks, self.modes.closed_acks).unwrap_or(0));
-                self.round.parts[index].target = Target::First;
+                self.round.parts[index].target = Target::Any;
             }
             // This node holds the client's subscriptions, so no other node can run the request.
             (Target::Node(_), _) => self.close(Closure::PrimaryChanged),
@@ -171,7 +189,10 @@ impl<T: Default> Router<T> {
             range.end = self.round.parts.len();
         }
         let now = cx.now;
-        let timeout = cx.settings.gateway_timeout;
+        // A part that has moved has had its wait, so it tries each further node once.
+        let has_moved = !self.round.passed_over.is_empty()
+            && self.round.parts[first_unsent].target == Target::Any;
+        let timeout = if has_moved { Millis::ZERO } else { cx.settings.gateway_timeout };
         let is_blocking = self.is_blocked();
         // After slots have moved, the part may have another node than the one that is out.
         let is_current = self.attempt_version == self.layout.slots_version;
@@ -186,39 +207,60 @@ impl<T: Default> Router<T> {
                 stats.retries.fetch_add(1, Ordering::Relaxed);
                 self.dispatch(cx, range, count, redirect);
             }
-            Decision::TimeOut(refusal) => {
-                stats.timeouts.fetch_add(1, Ordering::Relaxed);
-                self.time_out(cx, first_unsent, &refusal);
-            }
+            Decision::TimeOut(refusal) => self.time_out(cx, first_unsent, &refusal),
         }
         true
     }
 
-    /// Fails a part, and the other unsent parts that wait for the same node.
+    /// Moves or fails a part, and the other unsent parts that wait for the same node.
     fn time_out(&mut self, cx: &Context<'_>, first: usize, refusal: &Refusal) {
         // Libraries subscribe again after a closed connection, but not after an error.
         if self.round.kind == Some(Kind::Subscribe) {
+            cx.server.stats.gateway.timeouts.fetch_add(1, Ordering::Relaxed);
             return self.close(Closure::LostLink);
         }
         let node_of = |index: usize| self.node_of(self.round.parts[index].target).map(|it| it.id);
-        let (node, setting) = match refusal.cause {
-            Cause::Outage(node) if cx.settings.outage_timeout() < cx.settings.gateway_timeout => {
-                (node, "gateway-outage-timeout")
-            }
-            Cause::Outage(node) => (node, "gateway-timeout"),
-            _ => (node_of(first), "gateway-timeout"),
-        };
+        let is_outage = matches!(refusal.cause, Cause::Outage(_));
+        let node = if is_outage { refusal.node } else { node_of(first) };
         let next = |index: &usize| self.round.next_unsent(index + 1..self.round.parts.len());
         let unsent = std::iter::successors(Some(first), next);
-        let failed: Vec<_> = unsent.filter(|&it| it == first || node_of(it) == node).collect();
-        let mut error = Encoder::default();
-        error.error(format!(
+        let mut failed: Vec<_> = unsent.filter(|&it| it == first || node_of(it) == node).collect();
+        let may_move = |round: &Round, index: usize| round.parts[index].target == Target::Any;
+        if failed.iter().any(|&index| may_move(&self.round, index))
+            && refusal.node.is_some_and(|node| self.pass_over(node))
+        {
+            failed.retain(|&index| !may_move(&self.round, index));
+        }
+        if failed.is_empty() {
+            return;
+        }
+        cx.server.stats.gateway.timeouts.fetch_add(1, Ordering::Relaxed);
+        let is_early = is_outage && cx.settings.outage_timeout() < cx.settings.gateway_timeout;
+        let setting = if is_early { "gateway-outage-timeout" } else { "gateway-timeout" };
+        let text = format!(
             "LOADING The request has not run, because a shard was unavailable for {setting} ({}). \
              Try again, or run redpoll cluster check",
             refusal.reason
-        ));
+        );
+        let parts = &self.round.parts;
+        let requests = failed.chunk_by(|&one, &other| parts[one].request == parts[other].request);
+        requests.for_each(|_| cx.count_error(&text));
+        let mut error = Encoder::default();
+        error.error(text);
         let error = error.into_bytes();
         failed.into_iter().for_each(|index| self.round.answer(index, &error, &mut self.out));
+        if let Some(node) = node.filter(|&node| is_outage && self.layout.is_serving(node)) {
+            self.note_failure(cx, node);
+        }
+    }
+
+    /// Closes the connection once its requests for a primary have failed for `gateway-timeout`. The
+    /// primary is not marked FAIL, so another node's gateway may reach it.
+    fn note_failure(&mut self, cx: &Context<'_>, node: NodeId) {
+        let since = *self.failing_since.entry(node).or_insert(cx.now);
+        if cx.now.since(since) >= cx.settings.gateway_timeout {
+            self.close(Closure::CutOff);
+        }
     }
 
     /// When the round's optional parts are skipped, if it has any.
@@ -239,6 +281,7 @@ impl<T: Default> Router<T> {
         for link in &mut self.links[HOME + 1..] {
             let parts = &self.round.parts;
             for index in link.skip_parts(|it| matches!(parts[it].target, Target::Optional(_))) {
+                link.silent_since = since;
                 self.round.set(index, State::Skipped);
             }
         }

@@ -8,10 +8,8 @@ use std::rc::Rc;
 use super::{Closure, HOME, Router};
 use crate::base::Millis;
 use crate::gateway::Layout;
-use crate::gateway::pushes::INVALIDATE_ALL;
 use crate::gateway::retry::{Cause, Refusal};
-use crate::gateway::round::{Kind, State, Target, Tracking, least};
-use crate::resp::Proto;
+use crate::gateway::round::{Kind, State, Target, least};
 
 /// The way in which a link has failed.
 #[derive(Debug)]
@@ -117,22 +115,13 @@ impl<T: Default> Router<T> {
         let kind = self.round.kind.filter(|_| has_begun);
         let has_channels = self.links.iter().any(|link| link.remote.channels > 0)
             || matches!(kind, Some(Kind::Subscribe | Kind::Unsubscribe));
-        let needs_all = self.modes.wants_events
-            || self.modes.tracking != Tracking::Off
-            || matches!(kind, Some(Kind::Tracking(_)));
         if (has_channels && !self.layout.has_first_of(&old))
-            || (needs_all && !self.layout.has_live_primaries_of(&old))
+            || (self.modes.wants_events && !self.layout.has_live_primaries_of(&old))
         {
             self.close(Closure::PrimaryChanged);
         }
-        // If a slot has moved, invalidate the client's whole cache: the new owner does not know
-        // which of its keys the client has cached.
-        let caches = !matches!(self.modes.tracking, Tracking::Off | Tracking::Broadcast);
-        let has_moved = old.slots_version != self.layout.slots_version;
-        if caches && has_moved && self.out.proto() == Proto::Resp3 {
-            self.out.raw(INVALIDATE_ALL);
-            self.is_cache_stale = self.is_busy();
-        }
+        self.follow_slots(&old);
+        self.failing_since.retain(|&node, _| self.layout.is_serving(node));
         self.drop_unusable_links();
     }
 }

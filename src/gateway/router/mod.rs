@@ -5,23 +5,27 @@
 
 mod dispatch;
 mod losses;
+mod moves;
 mod receive;
 mod stream;
+mod tracking;
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 pub(crate) use self::losses::LinkFailure;
 use self::stream::{Stream, UNLIMITED};
 use super::link::{Link, Remote};
 use super::plan::{Modes, Planned, Planner};
-use super::pushes::INVALIDATE_ALL;
+use super::pushes::Deferred;
 use super::retry::Retry;
-use super::round::{Kind, Round, Target};
+use super::round::{Kind, Round, Target, least};
+use super::tracking::Recipient;
 use super::{Context, Layout, Outages};
-use crate::base::Millis;
+use crate::base::{Millis, NodeId};
 use crate::commands::admission;
-use crate::resp::{Batch, Encoder, Parser};
+use crate::resp::{Batch, Encoder, Parser, Proto};
 use crate::state::{Client, ClientFlags};
 
 /// The index of the link to the home session: the client's session on the gateway's own node.
@@ -42,6 +46,8 @@ pub(crate) enum Closure {
     LostLink,
     /// The subscriptions or the tracking no longer cover the right nodes.
     PrimaryChanged,
+    /// For `gateway-timeout`, it could not use a primary that is not marked FAIL.
+    CutOff,
 }
 
 /// What the driver must do with the connection.
@@ -82,9 +88,12 @@ pub(crate) struct Router<T> {
     stream: Option<Box<Stream>>,
     retry: Option<Box<Retry>>,
     modes: Modes,
-    /// The pushes that wait for the end of the round; those of the first buffer come first.
-    deferred: [Vec<u8>; 2],
-    /// The number of successful parts, in a round that changes subscriptions or tracking.
+    deferred: Deferred,
+    /// Since when the requests for each primary have failed.
+    failing_since: BTreeMap<NodeId, Millis>,
+    /// When the router last tried the primaries that have missed a broadcast's start.
+    gap_checked_at: Millis,
+    /// The number of successful parts, in a round that changes subscriptions.
     successes: usize,
     /// The ID of the user as which the links have logged in.
     user: Option<u64>,
@@ -113,7 +122,9 @@ impl<T: Default> Router<T> {
             stream: None,
             retry: None,
             modes: Modes::default(),
-            deferred: Default::default(),
+            deferred: Deferred::default(),
+            failing_since: BTreeMap::new(),
+            gap_checked_at: Millis::ZERO,
             successes: 0,
             user: user_of(client),
             state_version: 0,
@@ -150,6 +161,7 @@ impl<T: Default> Router<T> {
             && self.round.is_half_written()
             && self.retry.is_none()
             && self.stream.is_none()
+            && self.modes.gap_since.is_none()
     }
 
     /// When [`Router::advance`] must be called even if nothing arrives.
@@ -158,7 +170,8 @@ impl<T: Default> Router<T> {
             return None;
         }
         let pause = self.retry.as_ref().and_then(|retry| retry.pause_end());
-        pause.filter(|_| self.closure.is_none()).into_iter().chain(self.optional_deadline()).min()
+        let attempt = least(pause.or(self.round.probe_end), self.gap_deadline());
+        least(attempt.filter(|_| self.closure.is_none()), self.optional_deadline())
     }
 
     /// The reason to close the connection, once nothing is in flight. A request in flight could
@@ -221,9 +234,8 @@ impl<T: Default> Router<T> {
 
     /// The bytes of replies and pushes that cannot be sent to the client yet.
     pub fn held_bytes(&self) -> usize {
-        let deferred = self.deferred[0].len() + self.deferred[1].len();
         let behind = self.stream.as_ref().map_or(0, |stream| stream.behind.len());
-        self.partial_bytes + self.round.held() + deferred + behind
+        self.partial_bytes + self.round.held() + self.deferred.bytes() + behind
     }
 
     /// The part of [`Router::held_bytes`] that waits for the reply of an earlier request.
@@ -240,6 +252,9 @@ impl<T: Default> Router<T> {
                 && self.round.has_optional
                 && self.behind_stream(|router| router.skip_late_parts(cx.now));
         }
+        if let Some(since) = self.modes.gap_since {
+            self.check_gap(cx, since);
+        }
         if self.round.has_optional && self.skip_late_parts(cx.now) {
             return true;
         }
@@ -247,10 +262,14 @@ impl<T: Default> Router<T> {
             return false;
         }
         if self.is_busy() && self.round.is_done() {
-            self.end_round(cx.client);
+            self.end_round(cx);
         }
         let has_acted = self.closure.is_none()
-            && if self.is_busy() { self.retry(cx) } else { self.begin_round(cx) };
+            && match (self.is_busy(), self.round.probe_end) {
+                (false, _) => self.begin_round(cx),
+                (true, Some(_)) => self.first_attempt(cx),
+                (true, None) => self.retry(cx),
+            };
         self.round.write_replies(&mut self.out);
         has_acted && (self.round.in_flight() == 0 || self.retry.is_some())
     }
@@ -260,6 +279,11 @@ impl<T: Default> Router<T> {
     }
 
     fn begin_round(&mut self, cx: &mut Context<'_>) -> bool {
+        if let Some(options) = self.modes.next_tracking.take().filter(|it| it.accepted_by.is_some())
+        {
+            self.spread_tracking(cx, options);
+            return true;
+        }
         if self.planned == self.batch.len() && !self.parse(cx) {
             return false;
         }
@@ -284,7 +308,10 @@ impl<T: Default> Router<T> {
             self.planned += 1;
         }
         self.round.request_bytes += bytes as usize;
-        self.dispatch(cx, 0..self.round.parts.len(), usize::MAX, None);
+        // This round may change the links' protocol.
+        self.state_version +=
+            u64::from(self.modes.translates_pushes && self.round.kind == Some(Kind::Subscribe));
+        self.first_attempt(cx);
         if last == Planned::Fatal {
             let client = cx.client.shared.id;
             tracing::warn!(client, "client closed: an HTTP request, or too large a transaction");
@@ -312,28 +339,50 @@ impl<T: Default> Router<T> {
         !self.batch.is_empty()
     }
 
-    fn end_round(&mut self, client: &mut Client) {
+    fn end_round(&mut self, cx: &mut Context<'_>) {
+        self.note_answer_of_first();
         let round = std::mem::take(&mut self.round);
         self.links.iter_mut().for_each(Link::end_round);
-        if std::mem::take(&mut self.is_cache_stale) {
-            self.out.raw(INVALIDATE_ALL);
-        }
         if round.is_full() {
-            self.apply_effects(&round, client);
+            self.apply_effects(&round, cx);
+        }
+        if std::mem::take(&mut self.is_cache_stale) {
+            self.invalidate_all();
         }
         self.retry = None;
         self.drop_unusable_links();
     }
 
     /// Applies what a finished request has changed in the connection's state.
-    fn apply_effects(&mut self, round: &Round, client: &mut Client) {
-        // A change of subscriptions or tracking has succeeded on only some shards. Close the
+    fn apply_effects(&mut self, round: &Round, cx: &mut Context<'_>) {
+        // A change of subscriptions has succeeded on only some shards. Close the
         // connection, because the client would get pushes from only a part of the cluster.
         if (1..round.parts.len()).contains(&std::mem::take(&mut self.successes)) {
             return self.close(Closure::LostLink);
         }
-        std::mem::take(&mut self.deferred).iter().for_each(|pushes| self.out.raw(pushes));
+        // No round waits for changes of state, so they could pile up for a node that does not read.
+        let is_backlogged = |link: &Link<T>| link.out.len() as u64 > ROUND_BYTES_MAX;
+        if self.links.iter().any(|link| link.remote.will_track && is_backlogged(link)) {
+            return self.close(Closure::LostLink);
+        }
+        let is_subscribing = round.kind == Some(Kind::Subscribe);
+        // On a single shard, REDIRECT may name this connection. An ID from another node would send
+        // its invalidations to a different client.
+        if (is_subscribing || self.modes.recipient() == Recipient::OnFirst)
+            && cx.settings.cluster_single_shard
+            && self.modes.id.is_some_and(|id| id.has_moved)
+        {
+            return self.close(Closure::PrimaryChanged);
+        }
+        let shard_channels = self.links.iter().map(|link| i64::from(link.remote.shard_channels));
+        std::mem::take(&mut self.deferred).write(
+            is_subscribing,
+            shard_channels.sum(),
+            &mut self.out,
+        );
+        let client = &mut *cx.client;
         match round.kind {
+            Some(Kind::Spread) => self.note_gap(cx.now),
             Some(Kind::Wait) => self.modes.closed_acks = None,
             // The client has sent requests for another database without waiting for the error. None
             // of them may run in the current database.
@@ -359,6 +408,9 @@ impl<T: Default> Router<T> {
         let is_subscribed = self.links.iter().any(|link| link.remote.is_subscribed());
         client.set(ClientFlags::SUBSCRIBED, is_subscribed);
         self.modes.wants_events &= is_subscribed;
+        if !is_subscribed && std::mem::take(&mut self.modes.translates_pushes) {
+            self.state_version += 1;
+        }
     }
 
     /// Passes the state of the home session on to the links. If the user has changed, the links to
@@ -371,8 +423,20 @@ impl<T: Default> Router<T> {
         }
         self.out.set_proto(client.proto);
         self.state_version += 1;
-        for link in self.links.iter_mut().skip(1).filter(|link| link.is_idle()) {
-            link.update_state(client, self.state_version);
+        for at in HOME + 1..self.links.len() {
+            // A session that tracks needs the protocol for its invalidations.
+            if self.links[at].is_idle() || self.links[at].remote.will_track {
+                self.update_state(at, client);
+            }
+        }
+    }
+
+    /// Sends the client's state to another node's session, unless it has the latest.
+    #[inline]
+    fn update_state(&mut self, at: usize, client: &Client) {
+        if at != HOME {
+            let proto = if self.modes.translates_pushes { Proto::Resp3 } else { client.proto };
+            self.links[at].update_state(client, self.state_version, proto);
         }
     }
 }

@@ -1,14 +1,15 @@
 //! The router's handling of the frames that nodes send.
 
 use super::stream::UNLIMITED;
-use super::{Closure, Router};
+use super::{Closure, HOME, Router};
 use crate::base::Millis;
 use crate::commands::gateway::fence::is_retryable;
 use crate::gateway::link::Event;
-use crate::gateway::pushes::{self, Push};
+use crate::gateway::plan::ClientId;
+use crate::gateway::pushes::{self, Push, ShardChange};
 use crate::gateway::reply::ABORTED;
 use crate::gateway::retry::{Cause, Refusal};
-use crate::gateway::round::{Kind, Payload, State, Tracking};
+use crate::gateway::round::{Kind, Payload, State, Target};
 use crate::resp::Proto;
 use crate::resp::scanner::{self, Malformed};
 
@@ -18,6 +19,7 @@ impl<T: Default> Router<T> {
     /// # Errors
     /// If the link is unusable. The driver must then report [`super::LinkFailure::Ended`].
     pub fn receive(&mut self, at: usize, bytes: &[u8], now: Millis) -> Result<(), Malformed> {
+        self.links[at].silent_since = now;
         let buffers_all = self.portion == UNLIMITED
             && self.stream.is_none()
             && self.links[at].framer.unbuffered.is_none();
@@ -42,6 +44,8 @@ impl<T: Default> Router<T> {
                 Some(Event::Reply(part, reply)) => self.on_reply(at, part, reply),
                 Some(Event::Refused(part, refusal)) => self.on_refusal(at, part, refusal, now),
                 Some(Event::Push(push)) => self.on_push(at, push),
+                Some(Event::TrackingBegan) => self.on_tracking_began(),
+                Some(Event::TrackingFailed) => self.close(Closure::LostLink),
                 None => {}
             }
             Ok(())
@@ -53,7 +57,7 @@ impl<T: Default> Router<T> {
 
     /// Handles a part's reply, which is empty if it has streamed.
     #[inline(always)]
-    pub(super) fn on_reply(&mut self, at: usize, index: usize, reply: &[u8]) {
+    pub(super) fn on_reply(&mut self, at: usize, index: usize, mut reply: &[u8]) {
         let link = &mut self.links[at];
         let part = &self.round.parts[index];
         link.answered = link.answered.max(Some(part.request));
@@ -63,6 +67,9 @@ impl<T: Default> Router<T> {
         }
         if part.traits.uses_data {
             self.outages.borrow_mut().end(link.node);
+            if !self.failing_since.is_empty() {
+                self.failing_since.remove(&link.node);
+            }
         }
         match self.round.kind.filter(|_| reply.first() != Some(&b'-')) {
             Some(Kind::Watch) => {
@@ -71,10 +78,15 @@ impl<T: Default> Router<T> {
             }
             Some(Kind::WatchedExec) => link.watches = false,
             Some(Kind::Subscribe | Kind::Unsubscribe) => self.successes += 1,
-            Some(Kind::Tracking(mode)) => {
-                link.remote.tracks = mode != Tracking::Off;
-                self.modes.tracking = mode;
-                self.successes += 1;
+            Some(Kind::Tracking) => {
+                self.on_tracking_accepted(at);
+                // The next round sends the OK.
+                reply = b"";
+            }
+            Some(Kind::ClientId) => {
+                let has_moved = !self.layout.is_first(link.node);
+                self.modes.id =
+                    scanner::integer(reply).map(|number| ClientId { number, has_moved });
             }
             _ => {}
         }
@@ -121,37 +133,50 @@ impl<T: Default> Router<T> {
             return;
         }
         let link = &mut self.links[at];
-        let is_resp2 = self.out.proto() == Proto::Resp2;
-        let push = pushes::read(frame, &mut link.remote, self.layout.is_first(link.node));
-        let after = link.answered;
         let kind = self.round.kind;
-        let mut body = &frame[1..];
-        let mut count = String::new();
+        let is_subscribing = kind == Some(Kind::Subscribe);
+        let is_unsubscribing = kind == Some(Kind::Unsubscribe);
+        let is_resp2 = self.out.proto() == Proto::Resp2;
+        let translates = self.modes.translates_pushes;
+        // The home session confirms UNSUBSCRIBE for a client without subscriptions.
+        let is_first = self.layout.is_first(link.node)
+            || (is_unsubscribing
+                && at == HOME
+                && self.round.parts.iter().all(|it| it.target == Target::Home));
+        let push = pushes::read(frame, &mut link.remote, is_first);
+        let translated = translates.then(|| pushes::to_resp2(frame));
+        let body = &translated.as_deref().unwrap_or(frame)[1..];
+        let start: &[u8] = if is_resp2 { b"*" } else { b">" };
         match push {
             Push::Duplicate => return,
-            Push::Tracking if is_resp2 => return,
-            // The node has unsubscribed the client because the channel's slot has moved. Close the
-            // connection, because a client of a standalone server would not resubscribe otherwise.
-            Push::ShardChange { is_end: true, .. } if kind != Some(Kind::Unsubscribe) => {
-                return self.close(Closure::PrimaryChanged);
+            Push::Tracking | Push::Redirected => {
+                // On a replica, the home session repeats the invalidations of its primary.
+                let is_repeated =
+                    at == HOME && !link.remote.tracks && !self.layout.is_primary(link.node);
+                if is_repeated || (is_resp2 && !translates) {
+                    return;
+                }
             }
-            Push::ShardChange { count_len, .. } => {
-                let counts = self.links.iter().map(|link| u64::from(link.remote.shard_channels));
-                count = format!(":{}\r\n", counts.sum::<u64>());
-                body = &body[..body.len() - count_len];
+            Push::ShardChange { count_len, change, is_end } => {
+                let is_requested = if is_end { is_unsubscribing } else { is_subscribing };
+                // Otherwise the channel's slot has moved. Close the connection, because a client of
+                // a standalone server would not subscribe again without that.
+                let Some(part) = link.next_part().filter(|_| is_requested) else {
+                    return self.close(Closure::PrimaryChanged);
+                };
+                let start = [start, &body[..body.len().saturating_sub(count_len)]].concat();
+                return self.deferred.add_shard_change(ShardChange { part, start, change });
             }
-            Push::Message | Push::Event | Push::Tracking => {}
+            Push::Message | Push::Event => {}
         }
-        let pieces = [if is_resp2 { &b"*"[..] } else { b">" }, body, count.as_bytes()];
-        // A confirmation waits until all nodes have subscribed. The events of other nodes follow a
-        // subscribe confirmation, and precede an unsubscribe confirmation.
-        let is_event = matches!(push, Push::Event);
-        let buffer = match kind {
-            Some(Kind::Subscribe) => &mut self.deferred[usize::from(is_event)],
-            Some(Kind::Unsubscribe) => &mut self.deferred[usize::from(!is_event)],
-            Some(Kind::Reset) if self.round.is_done() => return,
-            _ => return self.round.push(after, &pieces, &mut self.out),
-        };
-        pieces.iter().for_each(|piece| buffer.extend_from_slice(piece));
+        if is_subscribing || is_unsubscribing {
+            let is_foreign = match push {
+                Push::Tracking => translates,
+                _ => matches!(push, Push::Event | Push::Redirected),
+            };
+            self.deferred.add(&[start, body], is_subscribing, is_foreign);
+        } else if !(kind == Some(Kind::Reset) && self.round.is_done()) {
+            self.round.push(link.answered, &[start, body], &mut self.out);
+        }
     }
 }

@@ -43,10 +43,23 @@ impl<T: Default> Router<T> {
     /// it.
     #[inline]
     pub fn would_hold(&self, at: usize) -> bool {
-        // Replies to INFO are small, and the router would skip a node whose reply stays unread.
-        self.held_bytes() >= self.portion
-            && self.round.kind != Some(Kind::Info)
-            && !self.may_pass(at)
+        self.held_bytes() >= self.portion && !self.may_pass(at)
+    }
+
+    /// Records that the link could not be read until now, so that the silence does not count
+    /// against its node. The driver calls this before [`Router::advance`].
+    #[cold]
+    pub fn leave_unread(&mut self, at: usize, now: Millis) {
+        self.links[at].silent_since = now;
+        if self.links[at].has_parts() {
+            self.round.optional_since = now;
+        }
+        let oldest = self.round.oldest_parts();
+        if let Some(retry) = &mut self.retry
+            && self.links[at].parts().any(|it| oldest.contains(&it))
+        {
+            retry.restart_wait(now);
+        }
     }
 
     #[cold]
@@ -83,7 +96,8 @@ impl<T: Default> Router<T> {
                 message => message.is_some() && self.is_push_next(at),
             },
             (Some(b'$' | b'=' | b'+' | b'(' | b'*' | b'~' | b'%'), Some(part)) => {
-                self.round.is_relayed_next(part)
+                // The router replaces the reply to CLIENT TRACKING.
+                self.round.is_relayed_next(part) && self.round.kind != Some(Kind::Tracking)
             }
             _ => return Handling::Buffer,
         };
@@ -114,10 +128,13 @@ impl<T: Default> Router<T> {
             bytes = &bytes[end..];
             has_passed_push = is_passed && part.is_none();
             self.end_frame(at, part);
+            (0..self.links.len())
+                .filter(|_| has_passed_push)
+                .for_each(|it| self.leave_unread(it, now));
         }
         self.behind_stream(|router| router.receive_frames(at, bytes, now))?;
-        // A node is not late just because its reply could not be read.
-        if is_passed || self.links[at].has_parts() {
+        // A reply that is arriving in portions is not late.
+        if self.round.has_optional && self.links[at].has_parts() {
             self.round.optional_since = now;
         }
         // Between two messages, the other links and the client's requests get a turn.

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::cluster::TAGS;
 use crate::resp::Value;
 
 /// One key of a request, or one message. Its name is unique, and the nodes' replies repeat it.
@@ -26,6 +27,12 @@ pub struct Outcome {
 pub enum Expected {
     One(Outcome),
     Exec(Vec<Outcome>),
+    /// The EXEC after the WATCH with this operation.
+    Watched(Operation, Vec<Outcome>),
+    /// A WAIT for the client's operations before this one.
+    Wait(Operation),
+    /// The reply to CLIENT TRACKING.
+    Tracking,
     Text,
 }
 
@@ -34,7 +41,15 @@ pub struct Checker {
     /// The codes of the errors that this run may cause.
     pub allowed_errors: Vec<&'static str>,
     pub errors: usize,
-    ran: BTreeSet<Operation>,
+    /// The number of other clients' writes to each tag.
+    pub versions: [u64; TAGS.len()],
+    /// The AUTH requests, each as its client and its position among that client's operations. The
+    /// position is also the ID of the user.
+    pub logins: BTreeSet<(usize, usize)>,
+    /// The writes that no WAIT has covered.
+    pub unreplicated: BTreeSet<Operation>,
+    /// The operations that have run, each with the version of its tag at that time.
+    pub ran: BTreeMap<Operation, u64>,
     /// The operations whose clients were told that they have not run.
     disowned: BTreeSet<Operation>,
     /// The latest operation of each client, by tag.
@@ -43,7 +58,8 @@ pub struct Checker {
 
 impl Checker {
     pub fn on_run(&mut self, operation: Operation) {
-        assert!(self.ran.insert(operation), "{operation:?} has run twice");
+        let version = operation.tag.map_or(0, |tag| self.versions[tag]);
+        assert!(self.ran.insert(operation, version).is_none(), "{operation:?} has run twice");
         assert!(!self.disowned.contains(&operation), "{operation:?} has run despite its error");
         let Operation { client, number, tag } = operation;
         let own = self.latest.range((client, None)..(client + 1, None));
@@ -52,6 +68,12 @@ impl Checker {
             assert!(!is_ordered || latest < number, "{operation:?} has run out of order");
         }
         self.latest.insert((client, tag), number);
+    }
+
+    pub fn check_user(&self, operation: Operation, user: usize) {
+        let Operation { client, number, .. } = operation;
+        let login = self.logins.range((client, 0)..(client, number)).next_back();
+        assert!(login.map_or(0, |it| it.1) == user, "{operation:?} has run as another user");
     }
 
     pub fn on_reply(&mut self, expected: &Expected, reply: &Value) {
@@ -63,7 +85,22 @@ impl Checker {
             (Expected::Exec(all), Value::Array(replies)) if all.len() == replies.len() => {
                 all.iter().zip(replies).for_each(|(outcome, reply)| self.check(outcome, reply));
             }
-            (Expected::Text, Value::Bulk(_)) => {}
+            (Expected::Watched(_, all), Value::Null | Value::NullArray) => {
+                all.iter().for_each(|outcome| self.disown(&outcome.operations));
+            }
+            (Expected::Watched(watch, all), _) => {
+                self.on_reply(&Expected::Exec(all.clone()), reply);
+                let versions = self.ran.get(watch).zip(self.ran.get(&all[0].operations[0]));
+                assert!(versions.is_none_or(|it| it.0 == it.1), "{watch:?} has missed a write");
+            }
+            (Expected::Wait(wait), Value::Int(_) | Value::Error(_)) => {
+                let before = self.unreplicated.len();
+                self.unreplicated.retain(|it| it.client != wait.client || it.number > wait.number);
+                let is_true = *reply != Value::Int(1) || self.unreplicated.len() == before;
+                assert!(is_true, "{wait:?} counts a replica that lacks a write");
+            }
+            (Expected::Tracking, Value::Simple(_))
+            | (Expected::Text, Value::Bulk(_) | Value::Verbatim { .. }) => {}
             _ => panic!("{reply:?} is another request's reply"),
         }
     }
@@ -72,17 +109,22 @@ impl Checker {
         let Outcome { operations, is_write, .. } = outcome;
         let Some(error) = reply.error().map(String::from_utf8_lossy) else {
             assert!(*reply == outcome.reply, "{operations:?} has got another request's reply");
-            let has_run = operations.iter().all(|operation| self.ran.contains(operation));
+            let has_run = operations.iter().all(|operation| self.ran.contains_key(operation));
             return assert!(has_run, "{operations:?} was answered, but has not run");
         };
         let code = error.split(' ').next().unwrap_or_default();
         assert!(self.allowed_errors.contains(&code), "unexpected error: {error}");
+        assert!(operations.iter().all(|it| it.tag.is_some()), "a message has failed: {error}");
         self.errors += 1;
         if *is_write && code != "NOACK" {
-            for operation in operations {
-                assert!(!self.ran.contains(operation), "{operation:?} has run despite its error");
-                self.disowned.insert(*operation);
-            }
+            self.disown(operations);
+        }
+    }
+
+    fn disown(&mut self, operations: &[Operation]) {
+        for operation in operations {
+            assert!(!self.ran.contains_key(operation), "{operation:?} has run despite its error");
+            self.disowned.insert(*operation);
         }
     }
 }

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 
 use bytes::BytesMut;
 
+use super::cache::Cache;
 use super::checker::{Checker, Expected, Operation, Outcome};
 use super::cluster::TAGS;
 use crate::base::Rng;
@@ -32,7 +33,8 @@ pub fn digest(script: &[u8]) -> [u8; 40] {
 }
 
 pub struct Client {
-    id: usize,
+    pub id: usize,
+    pub cache: Option<Cache>,
     /// The requests that the gateway has not read.
     pub unsent: Vec<u8>,
     expected: VecDeque<Expected>,
@@ -53,6 +55,7 @@ impl Client {
         let subscription = is_subscriber.then(|| encode_command(&["SUBSCRIBE", "news"]));
         Client {
             id,
+            cache: None,
             unsent: subscription.unwrap_or_default(),
             expected: VecDeque::new(),
             input: BytesMut::new(),
@@ -72,11 +75,19 @@ impl Client {
     }
 
     /// Sends the next pipeline, usually once the previous one is answered.
-    pub fn send(&mut self, rng: &mut Rng) {
+    pub fn send(&mut self, rng: &mut Rng, checker: &mut Checker) {
         if self.pipelines == 0 || !(self.expected.is_empty() || rng.chance(0.002)) {
             return;
         }
         self.pipelines -= 1;
+        if rng.chance(0.05) {
+            let user = self.next_operation(None).number;
+            checker.logins.insert((self.id, user));
+            self.send_setting(&["AUTH", &user.to_string(), "password"]);
+        }
+        if self.cache.is_none() && rng.chance(0.1) {
+            self.start_tracking(rng.chance(0.5));
+        }
         if rng.chance(0.04) {
             for _ in 0..60 {
                 let outcome = self.keyed("GET", 1, (None, LARGE), rng);
@@ -84,6 +95,20 @@ impl Client {
             }
         }
         (0..=rng.below(8)).for_each(|_| self.send_request(rng));
+    }
+
+    fn send_setting(&mut self, args: &[&str]) {
+        self.unsent.extend(encode_command(args));
+        let outcome = Outcome { reply: Value::ok(), operations: Vec::new(), is_write: false };
+        self.expected.push_back(Expected::One(outcome));
+    }
+
+    fn start_tracking(&mut self, is_broadcast: bool) {
+        self.send_setting(&["HELLO", "3"]);
+        let option = if is_broadcast { "BCAST" } else { "NOLOOP" };
+        self.unsent.extend(encode_command(&["CLIENT", "TRACKING", "ON", option]));
+        self.expected.push_back(Expected::Tracking);
+        self.cache = Some(Cache::new(is_broadcast));
     }
 
     fn send_request(&mut self, rng: &mut Rng) {
@@ -94,14 +119,26 @@ impl Client {
                 self.unsent.extend(encode_command(&["INFO"]));
                 Expected::Text
             }
-            3..6 => Expected::Exec(self.transaction(rng)),
+            3..6 => {
+                let tag = rng.chance(0.5).then(|| rng.index(TAGS.len()));
+                Expected::Exec(self.transaction(tag, rng))
+            }
+            6 => {
+                let outcome = self.keyed("WATCH", 1, (None, 0), rng);
+                let watch = outcome.operations[0];
+                self.expected.push_back(Expected::One(outcome));
+                Expected::Watched(watch, self.transaction(watch.tag, rng))
+            }
+            7 => {
+                self.unsent.extend(encode_command(&["WAIT", "1", "0"]));
+                Expected::Wait(self.next_operation(None))
+            }
             _ => Expected::One(self.command(None, rng)),
         };
         self.expected.push_back(expected);
     }
 
-    fn transaction(&mut self, rng: &mut Rng) -> Vec<Outcome> {
-        let tag = rng.chance(0.5).then(|| rng.index(TAGS.len()));
+    fn transaction(&mut self, tag: Option<usize>, rng: &mut Rng) -> Vec<Outcome> {
         let status = |text: &'static str| {
             let reply = Value::Simple(text.into());
             Expected::One(Outcome { reply, operations: Vec::new(), is_write: false })
@@ -154,7 +191,7 @@ impl Client {
         self.unsent.extend(encode_command(&args));
         let mut values: Vec<_> = keys.iter().map(|key| parse_key(key.as_bytes()).1).collect();
         let reply = match name {
-            "MSET" => Value::ok(),
+            "MSET" | "WATCH" => Value::ok(),
             "MGET" => Value::Array(values),
             _ => values.remove(0),
         };
@@ -175,8 +212,12 @@ impl Client {
                 let kind = reply.items().and_then(|items| items.first()?.text());
                 self.is_subscribed |= kind == Some(b"subscribe");
                 self.messages += usize::from(kind == Some(b"message"));
+            } else if let Value::Push(items) = &reply {
+                self.cache.as_mut().expect("the client tracks").invalidate(&items[1]);
             } else {
-                checker.on_reply(&self.expected.pop_front().expect("a request"), &reply);
+                let expected = self.expected.pop_front().expect("a request");
+                checker.on_reply(&expected, &reply);
+                self.cache.iter_mut().for_each(|cache| cache.on_reply(&expected, &reply, checker));
             }
         }
     }

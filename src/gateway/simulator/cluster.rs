@@ -55,6 +55,8 @@ pub struct Cluster {
     paused: Option<usize>,
     /// Increases with each change that a view shows.
     pub version: u64,
+    /// The number of times that a slot has changed its owner.
+    pub moves: u64,
 }
 
 impl Cluster {
@@ -71,15 +73,25 @@ impl Cluster {
         let nodes = (0..NODES).map(node).collect();
         let primaries = [0, 2, 4];
         let owners = [0, 0, 1, 1, 2, 2];
-        Cluster { nodes, primaries, owners, migration: None, paused: None, version: 0 }
+        Cluster { nodes, primaries, owners, migration: None, paused: None, version: 0, moves: 0 }
     }
 
     pub fn index_of(&self, id: NodeId) -> usize {
         self.nodes.iter().position(|node| node.id == id).expect("a node")
     }
 
-    fn owner(&self, tag: usize) -> usize {
+    pub fn owner(&self, tag: usize) -> usize {
         self.primaries[self.owners[tag]]
+    }
+
+    /// The primary that has a tag's keys.
+    pub fn holder(&self, tag: usize) -> usize {
+        let migration = self.migration.filter(|it| it.0 == tag);
+        migration.map_or(self.owner(tag), |it| self.primaries[it.1])
+    }
+
+    pub fn migrating_tag(&self) -> Option<usize> {
+        self.migration.map(|it| it.0)
     }
 
     /// The primary that must have the subscriptions.
@@ -128,7 +140,10 @@ impl Cluster {
         let may_move = self.migration.is_none() && self.owners[tag] != shard && has_other_tag;
         match rng.below(8) {
             0 => self.fail_over(shard),
-            1 if may_move => self.owners[tag] = shard,
+            1 if may_move => {
+                self.owners[tag] = shard;
+                self.moves += 1;
+            }
             2 if may_move => self.migration = Some((tag, shard)),
             3 => self.finish_migration(),
             4 => self.paused = self.paused.xor(Some(tag)),
@@ -145,11 +160,13 @@ impl Cluster {
     fn fail_over(&mut self, shard: usize) {
         if self.nodes[self.primaries[shard] ^ 1].health == Health::Up {
             self.primaries[shard] ^= 1;
+            self.moves += 1;
         }
     }
 
     fn finish_migration(&mut self) {
         if let Some((tag, shard)) = self.migration.take() {
+            self.moves += 1;
             self.owners[tag] = shard;
         }
     }

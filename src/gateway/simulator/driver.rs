@@ -14,13 +14,14 @@ use super::client::{Client, LARGE};
 use super::cluster::{Health, NODES};
 use super::wire::{SharedWire, Wire, portion};
 use super::world::{Environment, Flaw};
+use crate::acl::User;
 use crate::base::Millis;
 use crate::cluster::ClusterView;
 use crate::commands::Table;
 use crate::gateway::router::HELD_MAX;
 use crate::gateway::trunk::{End, LinkId};
 use crate::gateway::{Context, HOME, Layout, LinkFailure, Next, Outages, Router};
-use crate::resp::BufferPool;
+use crate::resp::{BufferPool, Proto};
 use crate::state::clients::client::Origin;
 use crate::state::{self, ClientShared, Server};
 
@@ -61,7 +62,10 @@ impl Gateway {
     pub fn tick(&mut self, template: Option<&ClusterView>, env: &Environment) {
         if let Some(template) = template.filter(|_| self.version != env.cluster.version) {
             let view = Arc::new(env.cluster.view(template, self.node));
-            self.layout = Rc::new(Layout::new(view, Some(&self.layout)));
+            // A real slot does not leave and return between two views.
+            let mut layout = Layout::new(view, None);
+            layout.slots_version = env.cluster.moves;
+            self.layout = Rc::new(layout);
             self.version = env.cluster.version;
         }
         if env.flaw == Some(Flaw::OutagesAreForgotten) {
@@ -74,6 +78,7 @@ impl Gateway {
     fn open(
         &mut self,
         node: usize,
+        login: &str,
         env: &mut Environment,
     ) -> Result<Option<OpenLink>, LinkFailure> {
         let is_private = node == self.node || env.cluster.nodes[node].is_old;
@@ -89,7 +94,7 @@ impl Gateway {
                 wire
             }
         };
-        let id = wire.borrow_mut().gateway_end.open(b"");
+        let id = wire.borrow_mut().gateway_end.open(login.as_bytes());
         Ok(Some(OpenLink { wire, id, unread: BytesMut::new(), unsent: BytesMut::new() }))
     }
 }
@@ -168,7 +173,7 @@ impl Connection {
             None if env.rng.chance(0.1) => 1,
             None => usize::MAX,
         });
-        self.client.send(&mut env.rng);
+        self.client.send(&mut env.rng, &mut env.checker);
         let len = portion(self.client.unsent.len(), &mut env.rng);
         self.router.parser.feed(self.client.unsent.drain(..len).as_slice());
         if !Rc::ptr_eq(&gateway.layout, self.router.layout()) {
@@ -197,6 +202,14 @@ impl Connection {
     }
 
     fn advance(&mut self, gateway: &Gateway, env: &mut Environment) {
+        if let Some(identity) = env.identities.remove(&self.client.id) {
+            self.home.set_proto(if identity.is_resp3 { Proto::Resp3 } else { Proto::Resp2 });
+            if identity.user > 0 && env.flaw != Some(Flaw::LinksKeepTheirUser) {
+                let mut user = User::clone(gateway.server.acl.users().default_user());
+                user.id = identity.user as u64;
+                self.home.become_user(Arc::new(user));
+            }
+        }
         let cx = &mut Context {
             server: &gateway.server,
             settings: &env.settings,
@@ -238,6 +251,7 @@ impl Connection {
         }
         // The memory account has no room in this turn.
         if env.is_disturbed && self.router.would_hold(at) && env.rng.chance(0.3) {
+            self.router.leave_unread(at, env.now);
             return Ok(false);
         }
         let Transport::Open(link) = &mut self.router.links[at].transport else { return Ok(false) };
@@ -269,7 +283,9 @@ impl Connection {
             link.transport = Transport::Opening(env.now + left);
         }
         if let Transport::Opening(deadline) = link.transport {
-            match gateway.open(env.cluster.index_of(link.node), env)? {
+            let user = self.home.user.as_ref().map_or(0, |user| user.id);
+            let login = format!("{} {user}", self.client.id);
+            match gateway.open(env.cluster.index_of(link.node), &login, env)? {
                 Some(open) => link.transport = Transport::Open(open),
                 None if env.now < deadline => {}
                 None => return Err(LinkFailure::Unreachable("timed out".to_owned())),

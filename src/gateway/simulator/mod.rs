@@ -1,6 +1,7 @@
 //! The router's deterministic simulator. One seed drives several routers, on real trunks, against
 //! model nodes. `docs/internals/simulators.md` describes it.
 
+mod cache;
 mod checker;
 mod client;
 mod cluster;

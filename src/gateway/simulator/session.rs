@@ -1,9 +1,10 @@
-//! A model session: a node's side of a link, with refusals, the fence, MULTI and scripts.
+//! A model session: a node's side of a link, with refusals, the fence and the client's state.
 
 use std::collections::BTreeSet;
 
 use bytes::{Bytes, BytesMut};
 
+use super::checker::Operation;
 use super::client::{digest, parse_key};
 use super::cluster::Obstacle;
 use super::world::{Environment, Flaw};
@@ -12,7 +13,28 @@ use crate::resp::{Encoder, ReplyDecoder, Value};
 
 type Args = Vec<Bytes>;
 
+/// The state that a home session shares with its router.
+#[derive(Clone, Copy, Default)]
+pub struct Identity {
+    pub user: usize,
+    pub is_resp3: bool,
+}
+
+enum Tracked {
+    Off,
+    /// The tags that the client has used since their last invalidation.
+    Tags(BTreeSet<usize>),
+    All,
+}
+
 pub struct Session {
+    client: usize,
+    identity: Identity,
+    tracked: Tracked,
+    /// The watched tag, and its version.
+    watch: Option<(usize, u64)>,
+    /// The writes since the last WAIT.
+    writes: Vec<Operation>,
     node: usize,
     /// The session shares its script cache with the gateway.
     is_home: bool,
@@ -34,16 +56,27 @@ fn keys(args: &Args) -> Vec<&Bytes> {
         b"MSET" => args[1..].iter().step_by(2).collect(),
         b"EVAL" | b"EVALSHA" => vec![&args[3]],
         b"PUBLISH" => vec![&args[2]],
-        b"SUBSCRIBE" => Vec::new(),
+        b"SUBSCRIBE" | b"WAIT" | b"CLIENT" | b"AUTH" | b"HELLO" => Vec::new(),
         _ => vec![&args[1]],
     }
 }
 
+fn number(text: &[u8]) -> usize {
+    String::from_utf8_lossy(text).parse().expect("a number")
+}
+
 impl Session {
-    pub fn new(node: usize, is_home: bool) -> Session {
+    /// `login` has the numbers of the client and of its user.
+    pub fn new(node: usize, is_home: bool, login: &[u8]) -> Session {
+        let login: Vec<_> = login.split(|&byte| byte == b' ').map(number).collect();
         let mut out = Encoder::default();
         out.serve_gateway();
         Session {
+            client: login[0],
+            identity: Identity { user: login[1], is_resp3: false },
+            tracked: Tracked::Off,
+            watch: None,
+            writes: Vec::new(),
             node,
             is_home,
             input: BytesMut::new(),
@@ -91,7 +124,12 @@ impl Session {
         let node = &mut env.cluster.nodes[self.node];
         match &args[1][..] {
             b"RESUME" => self.is_fenced = false,
-            b"NEXT" => self.is_asking = args[2] == "1",
+            b"NEXT" => {
+                self.is_asking = args[2] == "1";
+                self.watch.take_if(|_| args[4] == "1");
+            }
+            b"STATE" => self.identity.is_resp3 = args[3] == "3",
+            b"ACKS" => return self.out.int(0),
             b"SCRIPT" if node.is_old => return self.out.error("ERR unknown subcommand"),
             b"SCRIPT" if env.flaw == Some(Flaw::ScriptsAreIgnored) => {}
             b"SCRIPT" => {
@@ -105,9 +143,13 @@ impl Session {
 
     fn serve(&mut self, env: &mut Environment, args: Args) {
         let queued = self.queued.take_if(|_| args[0] == "EXEC");
+        let watch = self.watch.take_if(|_| args[0] == "EXEC");
+        let is_touched = watch.is_some_and(|(tag, version)| env.checker.versions[tag] != version);
         let obstacle = match (&args[0][..], &queued) {
             _ if self.is_fenced => Some(("TRYAGAIN fenced", None)),
-            (b"MULTI" | b"INFO", _) => None,
+            (b"MULTI" | b"INFO" | b"AUTH" | b"HELLO", _) => None,
+            (b"CLIENT" | b"PUBLISH", _) if self.is_home => None,
+            (b"CLIENT", _) if !env.cluster.nodes[self.node].is_old => None,
             (_, Some(queued)) => queued.iter().find_map(|it| self.obstacle(env, it)),
             _ => self.obstacle(env, &args),
         };
@@ -120,6 +162,9 @@ impl Session {
                 self.queued = Some(Vec::new());
                 self.out.ok();
             }
+            (b"EXEC", _) if is_touched && env.flaw != Some(Flaw::WatchIsIgnored) => {
+                self.out.null_array()
+            }
             (b"EXEC", _) => {
                 let queued = queued.expect("MULTI came first");
                 self.out.array(queued.len());
@@ -130,11 +175,62 @@ impl Session {
                 self.out.simple("QUEUED");
             }
             (b"INFO", _) => self.out.bulk(b"# Server\r\n"),
+            (b"AUTH" | b"HELLO" | b"CLIENT", _) => self.change_state(env, &args),
+            (b"WAIT", _) => {
+                for write in self.writes.drain(..).filter(|_| env.flaw != Some(Flaw::WaitIsIgnored))
+                {
+                    env.checker.unreplicated.remove(&write);
+                }
+                self.out.int(1);
+            }
             (b"BLPOP", _) => self.blocked = Some(args),
             _ if refuses_script => {
                 self.refuse(env, ("NOSCRIPT here", None), &args);
             }
             _ => self.run(env, &args),
+        }
+    }
+
+    fn change_state(&mut self, env: &mut Environment, args: &Args) {
+        match &args[0][..] {
+            b"AUTH" => self.identity.user = number(&args[1]),
+            b"HELLO" => self.identity.is_resp3 = true,
+            _ if !self.is_home && env.flaw == Some(Flaw::OnlyHomeTracks) => {}
+            _ if args[3] == "BCAST" => self.tracked = Tracked::All,
+            _ => self.tracked = Tracked::Tags(BTreeSet::new()),
+        }
+        if self.is_home {
+            env.identities.insert(self.client, self.identity);
+        }
+        self.out.ok();
+    }
+
+    /// Reports another client's write to a tag.
+    pub fn invalidate(&mut self, tag: usize) {
+        let is_tracked = match &mut self.tracked {
+            Tracked::Off => false,
+            Tracked::Tags(tags) => tags.remove(&tag),
+            Tracked::All => true,
+        };
+        if is_tracked && self.identity.is_resp3 {
+            self.out.value(&Value::Push(vec![Value::bulk(b"invalidate"), Value::Int(tag as i64)]));
+        }
+    }
+
+    fn record(&mut self, env: &mut Environment, name: &[u8], operation: Operation) {
+        env.checker.on_run(operation);
+        env.checker.check_user(operation, self.identity.user);
+        let Some(tag) = operation.tag else { return };
+        if let Tracked::Tags(tags) = &mut self.tracked {
+            tags.insert(tag);
+        }
+        match name {
+            b"GET" | b"MGET" => {}
+            b"WATCH" => self.watch = Some((tag, env.checker.versions[tag])),
+            _ => {
+                self.writes.push(operation);
+                env.checker.unreplicated.insert(operation);
+            }
         }
     }
 
@@ -162,7 +258,7 @@ impl Session {
         }
         let (operations, values): (Vec<_>, Vec<_>) =
             keys(args).iter().map(|it| parse_key(it)).unzip();
-        operations.into_iter().for_each(|operation| env.checker.on_run(operation));
+        operations.into_iter().for_each(|operation| self.record(env, &args[0], operation));
         match &args[0][..] {
             b"SUBSCRIBE" => {
                 self.is_subscribed = true;
@@ -170,7 +266,7 @@ impl Session {
                 self.out.end_pushes();
             }
             b"PUBLISH" => self.out.int(0),
-            b"MSET" => self.out.ok(),
+            b"MSET" | b"WATCH" => self.out.ok(),
             b"MGET" => self.out.value(&Value::Array(values)),
             name => {
                 let script = (name == b"EVAL").then(|| digest(&args[1]));

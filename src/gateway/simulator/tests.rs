@@ -48,6 +48,10 @@ fn each_flaw_is_found_by_its_checker() {
         (Flaw::ScriptsAreIgnored, false, "NOSCRIPT"),
         (Flaw::ClosingIsIgnored, true, "has ended silently"),
         (Flaw::OutagesAreForgotten, true, "have not finished"),
+        (Flaw::OnlyHomeTracks, false, "stays stale"),
+        (Flaw::WatchIsIgnored, false, "has missed a write"),
+        (Flaw::WaitIsIgnored, false, "lacks a write"),
+        (Flaw::LinksKeepTheirUser, false, "as another user"),
     ];
     for (flaw, has_failures, expected) in flaws {
         let is_found = (0..200).any(|seed| {

@@ -88,11 +88,11 @@ impl Wire {
             has_progressed |= carry(&mut self.gateway_end, &mut self.node_end, &mut env.rng);
             has_progressed |= carry(&mut self.node_end, &mut self.gateway_end, &mut env.rng);
         }
-        for (id, _) in self.node_end.take_opened() {
+        for (id, login) in self.node_end.take_opened() {
             match self.is_outdated {
                 true => self.node_end.refuse(id, b""),
                 false => {
-                    let session = Session::new(self.node, self.is_home);
+                    let session = Session::new(self.node, self.is_home, &login);
                     self.sessions.insert(id, (session, BytesMut::new()));
                 }
             }
@@ -127,6 +127,10 @@ impl Wire {
             !is_over
         });
         has_progressed
+    }
+
+    pub fn invalidate(&mut self, tag: usize) {
+        self.sessions.values_mut().for_each(|(session, _)| session.invalidate(tag));
     }
 
     /// Sends a message to the subscribed sessions.

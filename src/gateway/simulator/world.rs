@@ -1,12 +1,14 @@
 //! One run: a period of changes and failures, after which all clients must finish.
 
+use std::collections::BTreeMap;
 use std::ops::AddAssign;
 use std::sync::Arc;
 
 use super::checker::Checker;
 use super::client::Client;
-use super::cluster::{Cluster, NODES};
+use super::cluster::{Cluster, Health, NODES, TAGS};
 use super::driver::{Connection, Gateway, Turn};
+use super::session::Identity;
 use super::wire::SharedWire;
 use crate::base::{Millis, Rng};
 use crate::cluster::ClusterView;
@@ -30,6 +32,10 @@ pub enum Flaw {
     ScriptsAreIgnored,
     ClosingIsIgnored,
     OutagesAreForgotten,
+    OnlyHomeTracks,
+    WatchIsIgnored,
+    WaitIsIgnored,
+    LinksKeepTheirUser,
 }
 
 /// What all runs share, because it is slow to create.
@@ -71,6 +77,8 @@ pub struct Environment {
     pub cluster: Cluster,
     pub wires: Vec<SharedWire>,
     pub checker: Checker,
+    /// The changes in home sessions that their routers have yet to see, by client.
+    pub identities: BTreeMap<usize, Identity>,
     pub settings: Settings,
     pub flaw: Option<Flaw>,
     /// The largest portion that a router gets. With `None`, most turns have no memory limit.
@@ -116,6 +124,7 @@ impl<'a> World<'a> {
             flaw,
             portion_max,
             is_disturbed: true,
+            identities: BTreeMap::new(),
             rng,
             now,
         };
@@ -138,7 +147,16 @@ impl<'a> World<'a> {
     pub fn run(mut self) -> Tally {
         for _ in 0..STEPS_WITH_FAULTS {
             self.connect();
+            let migrating = self.env.cluster.migrating_tag();
             self.disturb();
+            // The source of a migration deletes the keys that it has sent.
+            if let Some(tag) = self.env.cluster.migrating_tag().filter(|_| migrating.is_none()) {
+                self.invalidate(self.env.cluster.owner(tag), tag);
+            }
+            if self.env.rng.chance(0.2) {
+                let tag = self.env.rng.index(TAGS.len());
+                self.write(tag);
+            }
             self.env.now = self.env.now + Millis(self.env.rng.below(12));
             self.step(0.7);
         }
@@ -152,6 +170,9 @@ impl<'a> World<'a> {
         self.connections.iter_mut().for_each(|connection| connection.is_stalled = false);
         self.finish();
         self.check_subscriptions();
+        self.check_caches();
+        (0..TAGS.len()).for_each(|tag| self.write(tag));
+        self.check_caches();
         while let Some(connection) = self.connections.pop() {
             self.count(&connection);
         }
@@ -188,6 +209,37 @@ impl<'a> World<'a> {
         }
     }
 
+    /// Changes a tag's key, as a client of its node's own port would.
+    fn write(&mut self, tag: usize) {
+        let node = self.env.cluster.holder(tag);
+        if self.env.cluster.nodes[node].health != Health::Dead {
+            let caches = self.connections.iter_mut().filter_map(|it| it.client.cache.as_mut());
+            caches.for_each(|cache| cache.read_elsewhere(tag, &self.env.checker));
+            self.env.checker.versions[tag] += 1;
+            self.invalidate(node, tag);
+        }
+    }
+
+    /// Reports a change to the sessions of a node and of its replica.
+    fn invalidate(&self, node: usize, tag: usize) {
+        for wire in self.env.wires.iter().filter(|wire| wire.borrow().node / 2 == node / 2) {
+            wire.borrow_mut().invalidate(tag);
+        }
+    }
+
+    /// Checks that no client that is still connected has a stale key.
+    fn check_caches(&mut self) {
+        self.env.now = self.env.now + OUTAGE_TIMEOUT;
+        self.finish();
+        let Environment { cluster, checker, .. } = &self.env;
+        for cache in self.connections.iter().filter_map(|it| it.client.cache.as_ref()) {
+            // A gap in a broadcast may last while its primary is dead.
+            let is_dead = |tag: usize| cluster.nodes[cluster.holder(tag)].health == Health::Dead;
+            let tags = (0..TAGS.len()).filter(|&tag| !(cache.is_broadcast && is_dead(tag)));
+            tags.for_each(|tag| cache.check(tag, checker));
+        }
+    }
+
     /// Gives each actor a turn with this probability. Returns whether any has made progress.
     fn step(&mut self, probability: f64) -> bool {
         let env = &mut self.env;
@@ -209,8 +261,10 @@ impl<'a> World<'a> {
             has_progressed |= turn != Turn::Idle;
             if turn == Turn::Closed {
                 let connection = self.connections.remove(index);
-                let may_close =
-                    self.has_failures || connection.has_left || connection.client.is_subscriber;
+                let may_close = self.has_failures
+                    || connection.has_left
+                    || connection.client.is_subscriber
+                    || connection.client.cache.is_some();
                 assert!(may_close, "a planned change has closed a connection");
                 self.tally.closed += 1;
                 self.count(&connection);

@@ -19,7 +19,7 @@ pub const FUNCTION_LIST: Command = Command::new(
         ],
         tips: &["nondeterministic_output_order"],
         plan: Plan::Script,
-        gateway: Some(Route::First),
+        gateway: Some(Route::Any),
         ..BASE
     },
     list,
@@ -93,7 +93,7 @@ pub const FUNCTION_STATS: Command = Command::new(
         arity: Arity::Exact(2),
         flags: Flags::NO_SCRIPT.union(Flags::ALLOW_BUSY),
         tips: &["nondeterministic_output", "request_policy:all_shards", "response_policy:special"],
-        gateway: Some(Route::First),
+        gateway: Some(Route::Any),
         ..BASE
     },
     stats,

@@ -15,7 +15,7 @@ pub const FUNCTION_DUMP: Command = Command::new(
         summary: "Dump all functions into a serialized binary payload",
         complexity: "O(N) where N is the number of functions",
         arity: Arity::Exact(2),
-        gateway: Some(Route::First),
+        gateway: Some(Route::Any),
         ..BASE
     },
     |cx, _| {

@@ -1,0 +1,171 @@
+//! Client-side caching: every node that serves the client's keys must track them.
+//!
+//! A link gets the options before its first request with keys. With BCAST, the client also relies
+//! on nodes to which it sends nothing. A primary that misses the options leaves a *gap*, after
+//! which only a new connection makes the client drop its cache.
+
+use super::{Closure, HOME, Router};
+use crate::base::{Millis, NodeId};
+use crate::gateway::plan::OK;
+use crate::gateway::pushes::{self, INVALIDATE_ALL};
+use crate::gateway::reply::Reply;
+use crate::gateway::round::{Kind, Payload, Round, Target, Traits};
+use crate::gateway::tracking::{Mode, Options, Recipient};
+use crate::gateway::{Context, Layout};
+use crate::resp::Proto;
+
+/// The interval at which the router tries the primaries of a gap.
+const GAP_CHECK: Millis = Millis(200);
+
+impl<T: Default> Router<T> {
+    /// Records that a session has accepted the client's CLIENT TRACKING.
+    #[cold]
+    pub(super) fn on_tracking_accepted(&mut self, at: usize) {
+        let Some(options) = &mut self.modes.next_tracking else { return };
+        let link = &mut self.links[at];
+        options.accepted_by = Some(link.node);
+        let is_on = options.mode != Mode::Off;
+        if !is_on || options.recipient == Recipient::OnFirst {
+            link.remote.tracks = is_on;
+            link.remote.will_track = is_on;
+        }
+    }
+
+    /// Begins the round that sends accepted options to the other sessions, and replies OK.
+    #[cold]
+    pub(super) fn spread_tracking(&mut self, cx: &mut Context<'_>, mut options: Box<Options>) {
+        let Options { mode, recipient, accepted_by, .. } = *options;
+        let is_on = mode != Mode::Off;
+        let request = options.request();
+        for (at, link) in self.links.iter_mut().enumerate() {
+            let is_concerned = if at == HOME { !is_on } else { link.remote.will_track };
+            if is_concerned && Some(link.node) != accepted_by {
+                link.track(&request, is_on);
+            }
+        }
+        if let Some(earlier) = self.modes.tracking.take() {
+            options.inherit(*earlier);
+        }
+        self.modes.tracking = is_on.then_some(options);
+        self.modes.gap_since.take_if(|_| !is_on);
+        if is_on && recipient != Recipient::OnFirst {
+            self.track_primaries(cx);
+        }
+        // The reply must follow the start of a broadcast, and the last invalidation.
+        let awaited = self.links[HOME + 1..].iter().filter(|link| match mode {
+            Mode::Off => link.remote.tracks,
+            Mode::Broadcast => link.remote.will_track,
+            Mode::On | Mode::OptIn | Mode::OptOut => false,
+        });
+        let parts = awaited.map(|link| (Target::Optional(link.node), Payload::probe()));
+        self.round = Round::new(1, cx.now);
+        self.round.kind = Some(Kind::Spread);
+        self.round.add(Reply::Ready(OK.into()), Traits::default(), parts);
+        self.first_attempt(cx);
+    }
+
+    /// The primaries that do not track for the client.
+    fn untracked(&self) -> Vec<NodeId> {
+        let tracks = |id| self.links.iter().any(|link| link.node == id && link.remote.tracks);
+        self.layout.primaries.iter().map(|primary| primary.0).filter(|&id| !tracks(id)).collect()
+    }
+
+    /// Sends the options to each primary that lacks them and may be reachable.
+    fn track_primaries(&mut self, cx: &Context<'_>) {
+        for node in self.untracked() {
+            if self.layout.reachable(node).is_some() {
+                let at = self.link_to(node, cx.now);
+                // The fence must stay for the parts in flight.
+                if !self.links[at].has_parts() {
+                    self.update_state(at, cx.client);
+                    self.track(at);
+                }
+            }
+        }
+    }
+
+    /// Makes a link's session track before its next request, or else closes the connection.
+    #[inline]
+    pub(super) fn track(&mut self, at: usize) {
+        let link = &mut self.links[at];
+        let Some(options) = self.modes.tracking.as_ref().filter(|_| !link.remote.will_track) else {
+            return;
+        };
+        if options.recipient == Recipient::OnFirst {
+            self.close(Closure::PrimaryChanged);
+        } else if at == HOME {
+            // The home session has the options already. From now on its invalidations count.
+            link.remote.tracks = true;
+            link.remote.will_track = true;
+        } else {
+            link.track(&options.request(), true);
+        }
+    }
+
+    /// Closes the connection if a node has begun its broadcast after the client got its OK.
+    #[cold]
+    pub(super) fn on_tracking_began(&mut self) {
+        let is_in_time = self.round.kind == Some(Kind::Spread)
+            && !self.round.is_done()
+            && self.modes.gap_since.is_none();
+        if self.modes.tracking_mode() == Mode::Broadcast && !is_in_time {
+            self.close(Closure::PrimaryChanged);
+        }
+    }
+
+    /// Records a gap, if a primary has missed the start of a broadcast.
+    pub(super) fn note_gap(&mut self, now: Millis) {
+        if self.modes.tracking_mode() == Mode::Broadcast && !self.untracked().is_empty() {
+            self.modes.gap_since.get_or_insert(now);
+            self.gap_checked_at = now;
+        }
+    }
+
+    pub(super) fn gap_deadline(&self) -> Option<Millis> {
+        self.modes.gap_since.map(|_| self.gap_checked_at + GAP_CHECK)
+    }
+
+    /// Tries the primaries of a gap again. After `gateway-timeout`, it gives up on one that is not
+    /// marked FAIL, because other gateways' clients may be writing there.
+    #[cold]
+    pub(super) fn check_gap(&mut self, cx: &Context<'_>, since: Millis) {
+        let pause = self.gap_checked_at..self.gap_checked_at + GAP_CHECK;
+        if pause.contains(&cx.now) || self.closure.is_some() {
+            return;
+        }
+        self.gap_checked_at = cx.now;
+        let is_overdue = cx.now.since(since) >= cx.settings.gateway_timeout;
+        match is_overdue && self.untracked().into_iter().any(|id| self.layout.is_serving(id)) {
+            true => self.close(Closure::CutOff),
+            false => self.track_primaries(cx),
+        }
+    }
+
+    /// Keeps the client's cache valid after a change from the layout `old`.
+    pub(super) fn follow_slots(&mut self, old: &Layout) {
+        match self.modes.tracking_mode() {
+            _ if old.slots_version == self.layout.slots_version => {}
+            Mode::Off => {}
+            Mode::Broadcast => {
+                if self.layout.has_primary_unknown_to(old) || self.modes.gap_since.is_some() {
+                    self.close(Closure::PrimaryChanged);
+                }
+            }
+            // A slot's new owner does not know which of its keys the client has cached.
+            Mode::On | Mode::OptIn | Mode::OptOut => {
+                self.is_cache_stale = self.is_busy();
+                if self.out.proto() == Proto::Resp3 || !self.is_busy() {
+                    self.invalidate_all();
+                }
+            }
+        }
+    }
+
+    pub(super) fn invalidate_all(&mut self) {
+        if self.out.proto() == Proto::Resp3 {
+            self.out.raw(INVALIDATE_ALL);
+        } else if self.modes.translates_pushes {
+            self.out.raw(&pushes::to_resp2(INVALIDATE_ALL));
+        }
+    }
+}

@@ -1,0 +1,79 @@
+//! Requests without keys, and connections that a gateway cannot serve.
+
+use support::gateway::{self, SECRET, client};
+use support::{eventually, set_node_timeout};
+
+use super::{on_all, send, wait_for};
+
+/// The settings of a cache. The outage timeout leaves a busy machine time to open a link.
+pub const CACHE: &[&str] = &[
+    "--cluster-require-full-coverage",
+    "no",
+    "--gateway-timeout",
+    "3600000",
+    "--gateway-outage-timeout",
+    "2000",
+    "--worker-threads",
+    "1",
+];
+
+#[test]
+fn requests_leave_an_open_link_to_a_hung_first_primary_and_return() {
+    let nodes = gateway::primaries(CACHE).nodes;
+    set_node_timeout(3_600_000, &nodes);
+    let [mut publisher, mut subscriber] = [(); 2].map(|()| client(&nodes[1]));
+    let mut witness = nodes[1].client();
+    witness.check("SUBSCRIBE news => 1");
+    subscriber.check("SUBSCRIBE later => 1");
+    publisher.check("GET b => null");
+    nodes[0].pause();
+    send(&mut publisher, "PUBLISH news one\nEVAL return(7) 0\nMULTI\nPUBLISH news two\nEXEC");
+    publisher.check("=> (integer) 1\n=> 7\n=> +OK\n=> +QUEUED\n=> [(integer) 1]");
+    witness.check("=> one\n=> two");
+    let mut other = client(&nodes[1]);
+    other.check("CLIENT LIST ID 1 => -LOADING\nCLIENT KILL ID 1 => -LOADING\nCLIENT LIST => addr=");
+    other.check("MULTI => +\nCLIENT UNBLOCK 1 => +\nEXEC => -LOADING");
+    nodes[0].resume();
+    publisher.check("GET b => null\nPUBLISH later back => (integer) 1");
+    subscriber.check("=> back");
+}
+
+#[test]
+fn logs_and_histograms_cover_the_primaries_that_answer() {
+    let mut nodes = gateway::primaries(CACHE).nodes;
+    let mut client = client(&nodes[1]);
+    on_all(&nodes, "CONFIG SET commandlog-request-larger-than 1000 slowlog-log-slower-than 0");
+    for key in ["a", "b", "c"] {
+        assert!(client.call(&["SET", key, &"v".repeat(2000)]).is_ok());
+    }
+    on_all(&nodes, "CONFIG SET slowlog-log-slower-than -1");
+    // A busy machine can make a primary miss the wait.
+    eventually("all primaries answer", || {
+        client.run("SLOWLOG GET -1").to_string().matches("[\"SET\"").count() == 3
+            && client.run("COMMANDLOG LEN large-request").int() == 3
+            && client.run("COMMANDLOG GET 2 large-request").items().len() == 2
+            && client.run("LATENCY HISTOGRAM set").to_string().contains("\"calls\", (integer) 3")
+    });
+    client.check("SLOWLOG GET x => -ERR\nSLOWLOG RESET => +OK\nSLOWLOG LEN => (integer) 0");
+    client.check("MULTI => +\nSLOWLOG LEN => +\nSLOWLOG RESET => +\nEXEC => [(integer) 0, +OK]");
+    nodes[0].kill();
+    eventually("two primaries answer", || client.run("COMMANDLOG LEN large-request").int() == 2);
+    assert!(client.run("LATENCY HISTOGRAM set").items().is_empty());
+}
+
+#[test]
+fn connection_closes_when_only_its_gateway_cannot_use_a_primary() {
+    let nodes = gateway::primaries(CACHE).nodes;
+    set_node_timeout(3_600_000, &nodes);
+    on_all(&nodes[2..], &format!("CONFIG SET cluster-secret not-{SECRET}"));
+    on_all(&nodes[..1], "CONFIG SET gateway-outage-timeout 1");
+    let [mut failing, mut broadcast, mut other] = [(); 3].map(|()| client(&nodes[0]));
+    failing.check("GET a => -LOADING\nGET b => null\nGET a => -LOADING");
+    on_all(&nodes[..1], "CONFIG SET gateway-timeout 200");
+    eventually("the connection closes", || failing.try_call(&["GET", "a"]).is_err());
+    wait_for(&nodes[0], "gateway_closed_isolated", 1);
+    on_all(&nodes[1..2], &format!("CONFIG SET cluster-secret not-{SECRET}"));
+    broadcast.check("HELLO 3 => proto\nCLIENT TRACKING on BCAST => +OK");
+    assert!(broadcast.is_closed_after_draining());
+    other.check("GET b => null");
+}
