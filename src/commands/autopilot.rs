@@ -9,7 +9,7 @@ use super::{Args, Command, Ctx, Reply, cluster};
 use crate::acl::replication_user;
 use crate::base::Slot;
 use crate::cluster::Admin;
-use crate::cluster::autopilot::{Local, Step, Token};
+use crate::cluster::autopilot::{Local, MemoryShortage, Step, Token};
 use crate::config::table::MaxmemoryPolicy;
 use crate::keyspace::compression::Totals;
 use crate::script::Policy;
@@ -165,6 +165,7 @@ fn post(cx: &mut Ctx<'_>, command: Option<(Token, Admin)>) -> CmdResult<Reply> {
         let error = primary.last_error.as_ref().map(|it| format!(" (last error: {it})"));
         format!("it is not in sync with its primary{}", error.unwrap_or_default())
     });
+    let shortage = role.upstream.as_ref().and_then(|primary| primary.shortage);
     drop(role);
     let digest = |source: &[u8]| crc_fast::checksum(crc_fast::CrcAlgorithm::Crc64Redis, source);
     let policy = settings.maxmemory_policy;
@@ -182,6 +183,8 @@ fn post(cx: &mut Ctx<'_>, command: Option<(Token, Admin)>) -> CmdResult<Reply> {
             ["NOAUTH", "WRONGPASS", "NOPERM"].iter().any(|code| it.contains(code))
         }),
         link_problem,
+        memory_shortage: shortage
+            .map(|it| MemoryShortage { limit: it.no_room.limit, remedy: it.remedy() }),
         shared_version: server.autopilot.overlay.load().document.version,
         used_memory: server.read_memory(cx.now).allocated,
         maxmemory: settings.maxmemory,

@@ -13,6 +13,7 @@
 //! - [`lag_meter`]: a replica's lag in bytes and in time.
 //! - [`catch_up`]: whether a replica is behind, and so applies the stream in parallel.
 //! - [`handshake`]: the replica's side of the handshake.
+//! - [`shortage`]: when a replica retries after its data did not fit its container.
 //! - [`origin`]: whether the primary is redpoll, Redis or Valkey.
 //! - [`transfer`]: the framing of a full sync's snapshot.
 
@@ -29,6 +30,7 @@ pub mod old_replicas;
 pub mod origin;
 pub mod replid;
 pub mod role;
+pub mod shortage;
 pub mod sync;
 pub mod transfer;
 

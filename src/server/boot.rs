@@ -35,7 +35,7 @@ use super::net::listen::{self, ListenError};
 use super::net::tls;
 use super::process;
 use super::process::supervisor::Supervisor;
-use super::process::{crash, leak_report, logging};
+use super::process::{crash, huge_pages, leak_report, logging};
 use super::replication::{self, ReplicationThread, Replicator};
 use super::sentinel::{FileError, SentinelDriver};
 use super::snapshot::{self, Saver};
@@ -195,6 +195,7 @@ fn prepare_process(
     settings: &mut Settings,
     is_sentinel: bool,
 ) -> Result<(Arc<Store>, shared_config::Opened), StartError> {
+    let huge_pages = huge_pages::apply(settings);
     settings.apply_autopilot();
     unsupported::check(settings, None)?;
     install_commands(is_sentinel, settings)?;
@@ -202,6 +203,9 @@ fn prepare_process(
     let shared = shared_config::open(settings)?;
     logging::start(settings).map_err(StartError::Log)?;
     crash::install();
+    if let Err(error) = huge_pages {
+        tracing::warn!(%error, "disable-thp: could not turn off transparent huge pages");
+    }
     unsupported::log_ineffective(settings, None);
     Ok(shared)
 }

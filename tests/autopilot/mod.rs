@@ -4,6 +4,7 @@ mod coordinator;
 mod fleet;
 mod formation;
 mod healing;
+mod memory_limit;
 mod pods;
 mod repair;
 mod scaling;

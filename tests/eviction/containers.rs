@@ -2,7 +2,8 @@
 
 use std::fs;
 
-use support::{Client, Kind, TestServer, eventually};
+use support::network::rerun_in_namespaces;
+use support::{Client, Kind, TestServer, eventually, run_to_end};
 
 use crate::eviction::{MIB, info_field};
 
@@ -15,7 +16,7 @@ pub(super) fn start(file: &str, text: &str, directives: &[&str]) -> TestServer {
     server
 }
 
-fn write_limit(server: &TestServer, file: &str, text: &str) {
+pub(super) fn write_limit(server: &TestServer, file: &str, text: &str) {
     let dir = server.directory().join("cgroup");
     fs::create_dir_all(dir.join("memory")).expect("the directory is created");
     fs::write(dir.join(file), text).expect("the file is written");
@@ -109,5 +110,38 @@ fn percentage_without_a_cgroup_is_of_the_machine_and_survives_a_rewrite() {
         assert!(client.run("CONFIG REWRITE").is_ok());
         let text = fs::read_to_string(&file).expect("the file is read");
         assert_eq!(text.lines().next(), Some(&*format!("maxmemory {line}")));
+    }
+}
+
+#[test]
+fn percentage_and_warning_follow_memory_high() {
+    let server = start("memory.high", "104857600", &[]);
+    assert!(server.log().contains("maxmemory is not set, so the kernel throttles"));
+    let client = &mut server.client();
+    client.check("CONFIG SET maxmemory 75% => +OK");
+    assert_eq!(info_field(client, "memory", "maxmemory"), 75 * MIB);
+}
+
+#[test]
+#[ignore = "needs namespaces"]
+fn disable_thp_acts_only_if_the_kernel_always_uses_huge_pages() {
+    const MODE: &str = "/sys/kernel/mm/transparent_hugepage/enabled";
+    let has_huge_pages = |pid: u32| {
+        let status = fs::read_to_string(format!("/proc/{pid}/status")).expect("its status");
+        status.contains("THP_enabled:\t1")
+    };
+    if rerun_in_namespaces() || !has_huge_pages(std::process::id()) {
+        return;
+    }
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    assert!(run_to_end("mount", &["--bind", &file.path().display().to_string(), MODE]).0);
+    for (modes, directives, expected) in [
+        ("[always] madvise never", &[][..], false),
+        ("[always] madvise never", &["--disable-thp", "no"], true),
+        ("always [madvise] never", &[], true),
+    ] {
+        fs::write(&file, modes).expect("the file is written");
+        let server = TestServer::start(directives);
+        assert_eq!(has_huge_pages(server.pid()), expected, "{modes} {directives:?}");
     }
 }

@@ -12,6 +12,7 @@ mod imports;
 mod many_workers;
 mod memory_release;
 mod small_databases;
+mod small_replicas;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;

@@ -23,5 +23,5 @@ mod step;
 
 pub use pilot::{Pilot, Timeouts};
 pub use poll::Poll;
-pub use status::{Local, Shape, Status, Token};
+pub use status::{Local, MemoryShortage, Shape, Status, Token};
 pub use step::{Order, State, Step, Verdict};

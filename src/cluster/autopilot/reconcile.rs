@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 
 use super::inventory::{Inventory, Shard};
-use super::status::{Entry, Membership, Status, ranges_of};
+use super::status::{Entry, Membership, MemoryShortage, Status, ranges_of};
 use super::step::{Plan, State, Step, Verdict};
 use super::{moves, primaries};
 use crate::base::{Slot, SlotSet};
@@ -236,7 +236,25 @@ pub(super) fn damage(inventory: &Inventory<'_>) -> Option<Verdict> {
         (unowned > 0 && !inventory.is_forming())
             .then(|| format!("{unowned} slots have no owner: {remedy}"))
     });
+    let reason = reason.or_else(|| inventory.shards().find_map(memory_shortage));
     reason.map(|reason| State::Blocked.because(reason)).or_else(|| primaries::unwritable(inventory))
+}
+
+/// Describes a replica whose container is too small for its shard's data.
+fn memory_shortage(shard: &Shard<'_>) -> Option<String> {
+    let used = shard.primary.live?.local.used_memory;
+    shard.members.iter().filter_map(|member| member.live).find_map(|node| {
+        let MemoryShortage { limit, remedy } = node.local.memory_shortage.as_ref()?;
+        // The figure is rounded, because the node logs each change of the reason.
+        Some(format!(
+            "{} cannot fit its shard's data: its memory limit is {} MiB, and its primary {} uses \
+             {} MiB; {remedy}",
+            node.me.name(),
+            limit >> 20,
+            shard.name(),
+            used.saturating_add(1 << 19) >> 20
+        ))
+    })
 }
 
 /// Why the nodes do not agree on the topology or the desired shape, as during a rolling update.

@@ -122,6 +122,8 @@ pub struct Local {
     pub link_problem: Option<String>,
     /// The link is down because the primary refuses this replica's login.
     pub is_login_refused: bool,
+    /// Set if the link is down because the data does not fit this replica's container.
+    pub memory_shortage: Option<MemoryShortage>,
     pub used_memory: u64,
     pub maxmemory: u64,
     pub evicts_any_key: bool,
@@ -133,6 +135,14 @@ pub struct Local {
     pub functions: u64,
     /// The version of the shared configuration.
     pub shared_version: crate::config::shared::Version,
+}
+
+/// The container's limit that a replica has reached, and the ways to continue.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct MemoryShortage {
+    pub limit: u64,
+    pub remedy: String,
 }
 
 /// The state of a node that has `min-replicas-to-ack`.

@@ -42,10 +42,6 @@ macro_rules! compat {
             /// Rehash in the background. redpoll's tables always grow incrementally.
             activerehashing: bool = true, YesNo, AtRuntime + NO_EFFECT;
 
-            /// Switch off transparent huge pages, which hurt when a process forks. redpoll does not
-            /// fork.
-            disable_thp: bool = true, YesNo, AtStart + NO_EFFECT;
-
             /// The CPU affinity of the main and I/O threads.
             server_cpulist as "server_cpulist": Option<Vec<u8>>
                 = None, OptionalText, AtStart + NO_EFFECT;

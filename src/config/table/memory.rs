@@ -56,7 +56,7 @@ macro_rules! memory {
             ///
             /// Zero is no limit. A percentage, such as `75%`, is of the cgroup memory limit or of
             /// the machine's memory, whichever is lower, and follows changes of that limit. CONFIG
-            /// GET returns bytes.
+            /// GET returns bytes. The cgroup's `memory.high` counts as a limit too.
             ///
             /// If you lower it, the node evicts the excess gradually, and writes do not wait for
             /// that.
@@ -65,6 +65,12 @@ macro_rules! memory {
             /// The directory in which to look for the cgroup memory limit, in place of
             /// `/sys/fs/cgroup`. If it is empty, the node finds the cgroup mounts itself.
             cgroup_dir: Option<Vec<u8>> = None, OptionalText, AtStart + OURS;
+
+            /// Turn off transparent huge pages for this process if the kernel's mode is `always`.
+            ///
+            /// A partly used huge page takes all of its 2 MB, so huge pages use up the room between
+            /// `maxmemory` and a container's limit.
+            disable_thp: bool = true, YesNo, AtStart;
 
             /// Which keys are evicted when `maxmemory` is reached.
             ///

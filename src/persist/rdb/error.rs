@@ -61,6 +61,8 @@ pub enum Fault {
     /// An error from a sink, with its own message.
     #[error("{0}")]
     Refused(String),
+    #[error("{0}")]
+    NoRoom(crate::base::NoRoom),
     #[error("cannot read: {0}")]
     Io(io::Error),
 }

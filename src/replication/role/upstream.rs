@@ -1,6 +1,7 @@
 //! A replica's view of its primary.
 
 use crate::base::Millis;
+use crate::replication::shortage::Shortage;
 
 /// The status of a replica's link to its primary.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -56,6 +57,8 @@ pub struct Upstream {
     pub received: u64,
     /// Why the latest connection attempt failed or the link broke. `None` while the link is up.
     pub last_error: Option<String>,
+    /// Set from a failure for lack of memory until its cause seems gone or the link is up.
+    pub shortage: Option<Shortage>,
 }
 
 impl Upstream {
@@ -70,6 +73,7 @@ impl Upstream {
             transfer: None,
             received,
             last_error: None,
+            shortage: None,
         }
     }
 
@@ -78,6 +82,7 @@ impl Upstream {
         if link == LinkStatus::Connected {
             self.down_since = None;
             self.last_error = None;
+            self.shortage = None;
         } else if self.link == LinkStatus::Connected {
             self.down_since = Some(now);
             self.matched_at = Some(now);

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use super::dir::{AofDir, AofDirError};
 use super::first;
 use super::output::Output;
-use crate::base::Millis;
+use crate::base::{Millis, NoRoom};
 use crate::engine::{Replay, ReplayError, unix_time};
 use crate::persist::aof::fingerprint::{Checksum, Fingerprint};
 use crate::persist::aof::position::{Position, Tracker};
@@ -45,6 +45,8 @@ pub(super) enum LoadError {
     Stopped,
     #[error("stopped loading {path}: {why}")]
     Refused { path: String, why: String },
+    #[error("stopped loading {path}: {why}")]
+    NoRoom { path: String, why: NoRoom },
     #[error("the RDB in {path} is not valid")]
     Rdb {
         path: String,
@@ -81,6 +83,16 @@ pub(super) enum LoadError {
         #[source]
         cause: ReplayError,
     },
+}
+
+impl LoadError {
+    pub(super) fn no_room(&self) -> Option<NoRoom> {
+        match self {
+            LoadError::NoRoom { why, .. } => Some(*why),
+            LoadError::Snapshot(error) => error.no_room(),
+            _ => None,
+        }
+    }
 }
 
 /// The state of loading the AOF.
@@ -175,6 +187,7 @@ impl Loader<'_> {
             }
             let outcome = outcome.map_err(|cause| match cause.fault {
                 Fault::Refused(why) => LoadError::Refused { path: shown(), why },
+                Fault::NoRoom(why) => LoadError::NoRoom { path: shown(), why },
                 _ => LoadError::Rdb { path: shown(), cause },
             })?;
             (outcome.rest, outcome.bytes)
@@ -299,10 +312,9 @@ impl Loader<'_> {
         if self.quit.load(Ordering::Acquire) {
             return Err(LoadError::Stopped);
         }
-        LoadBudget::new(&self.server).advance(batch.len()).map_err(|why| LoadError::Refused {
-            path: path.display().to_string(),
-            why: why.to_string(),
-        })?;
+        LoadBudget::new(&self.server)
+            .advance(batch.len())
+            .map_err(|why| LoadError::NoRoom { path: path.display().to_string(), why })?;
         let outcome = self.replay.run(batch);
         batch.clear();
         batch.shrink_to(2 * RUN_BYTES);

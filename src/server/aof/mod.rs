@@ -61,9 +61,18 @@ impl AppendOnly {
         let until = Arc::clone(&quit);
         let work = move || {
             if load {
-                match begin(&server, &mut writer, &until) {
+                let attempt = || begin(&server, &mut writer, &until);
+                match replication::load_own_files(
+                    &server,
+                    Some(&until),
+                    attempt,
+                    LoadError::no_room,
+                ) {
                     Ok(()) => server.conditions.set(Condition::LOADING, false),
                     Err(LoadError::Stopped) => return Ok(()),
+                    Err(error) if error.no_room().is_some() && until.load(Ordering::Acquire) => {
+                        return Ok(());
+                    }
                     Err(error) => give_up(&error),
                 }
             }

@@ -3,6 +3,7 @@
 
 pub(super) mod argv;
 pub(super) mod crash;
+pub(super) mod huge_pages;
 pub(super) mod leak_report;
 pub(super) mod logging;
 pub(super) mod oom_score;

@@ -49,6 +49,23 @@ pub(in crate::server) fn page_bytes() -> u64 {
     u64::try_from(unsafe { libc::sysconf(libc::_SC_PAGESIZE) }).unwrap_or(4096)
 }
 
+/// Turns transparent huge pages off for this process and its children.
+#[cfg(target_os = "linux")]
+pub(super) fn disable_huge_pages() -> io::Result<()> {
+    let on: libc::c_ulong = 1;
+    let unused: libc::c_ulong = 0;
+    // SAFETY: this option takes four integers and no pointers.
+    match unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, on, unused, unused, unused) } {
+        0 => Ok(()),
+        _ => Err(io::Error::last_os_error()),
+    }
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(super) fn disable_huge_pages() -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
 /// The time since a TCP socket last received data, in whole ticks of the kernel.
 #[cfg(target_os = "linux")]
 pub(in crate::server) fn time_since_input(socket: BorrowedFd<'_>) -> Option<Duration> {

@@ -46,8 +46,10 @@ pub(super) enum WhileLoading {
 pub(super) fn is_wanted(server: &Server, id: Option<ReplId>) -> Option<WhileLoading> {
     let mode = server.settings.load().repl_diskless_load;
     let is_own = id.is_some_and(|id| server.replication.lock().identity.id == id);
+    let has_failed = server.replication.lock().upstream.iter().any(|it| it.shortage.is_some());
+    let fits_twice = || !has_failed && has_room_for_second_dataset(server);
     match mode {
-        DisklessLoad::SwapDb if !is_empty(server) && !has_room_for_second_dataset(server) => {
+        DisklessLoad::SwapDb if !is_empty(server) && !fits_twice() => {
             tracing::warn!("memory budget: loading through a file, as two datasets do not fit");
             None
         }
@@ -65,7 +67,7 @@ pub(super) fn is_wanted(server: &Server, id: Option<ReplId>) -> Option<WhileLoad
 /// Whether the old data may be dropped before the new data has arrived. A shard member may hold the
 /// last copy of an acknowledged write, and an empty primary is detected only at the end of the
 /// transfer. Such a replica loads through a file, which also needs memory for only one dataset.
-fn may_flush_early(server: &Server) -> bool {
+pub(super) fn may_flush_early(server: &Server) -> bool {
     let is_member = server.member().is_some_and(|member| member.requires_quorum());
     !is_member && !server.settings.load().replica_refuse_empty_primary
 }

@@ -1,5 +1,5 @@
 //! Resync backoff, for failures that another full sync is unlikely to fix: unsupported data or
-//! commands.
+//! commands, and a lack of memory.
 
 use std::time::Duration;
 

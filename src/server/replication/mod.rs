@@ -12,6 +12,7 @@ mod backoff;
 mod full_sync;
 mod link;
 mod load;
+mod own_files;
 mod receive;
 mod requests;
 mod role;
@@ -26,6 +27,7 @@ use tokio::sync::oneshot;
 
 pub(super) use self::full_sync::FullSyncs;
 pub(super) use self::link::ClusterPrimary;
+pub(super) use self::own_files::load_own_files;
 pub(super) use self::requests::serve;
 pub(super) use self::role::{replicate_from, restore};
 pub(super) use self::sender::{OnlineReplicas, serve_replica};

@@ -9,8 +9,10 @@ use bytes::{Buf, BytesMut};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
-use crate::persist::rdb::{Fault, Version};
+use crate::base::NoRoom;
+use crate::persist::rdb::{Fault, RdbError, Version};
 use crate::replication::handshake::Failure;
+use crate::replication::shortage::Stopped;
 use crate::replication::transfer::{Body, Framing, TransferError};
 use crate::server::files::data_file::{self, Replacement};
 use crate::server::net::Stream;
@@ -53,7 +55,11 @@ pub(super) enum LinkError {
     #[error("the full sync's RDB transfer failed")]
     Transfer(#[from] TransferError),
     #[error("the full sync's RDB cannot be loaded")]
-    Load(#[from] crate::persist::rdb::RdbError),
+    Load(#[from] RdbError),
+    #[error("this replica's own data files cannot be loaded")]
+    OwnFilesTooLarge(#[source] NoRoom),
+    #[error("this replica has stopped applying the replication stream")]
+    StreamTooLarge(#[source] NoRoom),
     #[error("the primary is empty, and replica-refuse-empty-primary is set")]
     EmptyPrimary,
     #[error("protocol error in the replication stream")]
@@ -68,6 +74,18 @@ impl LinkError {
     /// Whether the cause is a shard election, which ends soon.
     pub(super) fn is_election(&self) -> bool {
         matches!(self, LinkError::StaleTerm(_) | LinkError::Handshake(Failure::NotLeading))
+    }
+
+    /// The input that did not fit the container, if that is the cause.
+    pub(super) fn no_room(&self) -> Option<(Stopped, NoRoom)> {
+        match *self {
+            LinkError::OwnFilesTooLarge(why) => Some((Stopped::OwnFiles, why)),
+            LinkError::Load(RdbError { fault: Fault::NoRoom(why), .. }) => {
+                Some((Stopped::FullSync, why))
+            }
+            LinkError::StreamTooLarge(why) => Some((Stopped::Stream, why)),
+            _ => None,
+        }
     }
 
     /// Whether another full sync would most likely fail in the same way.

@@ -10,7 +10,7 @@ use std::time::Duration;
 use super::file::{SaveError, path, save_exclusive};
 use super::fill::{Done, Host, Source, Target, fill};
 use super::probe::validate;
-use crate::base::{ReplId, Rng};
+use crate::base::{NoRoom, ReplId, Rng};
 use crate::engine::unix_millis;
 use crate::keyspace::LockedSlots;
 use crate::persist::rdb::{Fault, RdbError, file};
@@ -38,6 +38,14 @@ pub(in crate::server) enum LoadError {
     Content { path: String, cause: RdbError },
     #[error("stopped loading {path}: {why}")]
     Refused { path: String, why: String },
+    #[error("stopped loading {path}: {why}")]
+    NoRoom { path: String, why: NoRoom },
+}
+
+impl LoadError {
+    pub(in crate::server) fn no_room(&self) -> Option<NoRoom> {
+        if let LoadError::NoRoom { why, .. } = self { Some(*why) } else { None }
+    }
 }
 
 /// Loads `dbfilename` into an empty keyspace; without such a file it stays empty. Blocks.
@@ -48,10 +56,10 @@ pub(in crate::server) fn load_at_start(server: &Server) -> Result<(), LoadError>
     // On a replica, the primary decides when keys expire. A primary that resumes its replication
     // stream must propagate a deletion for each key that it skips.
     let keeps_expired = server.replication.is_replica();
-    load(
-        server,
-        SnapshotLoadOptions { resumes: true, keeps_expired, ..SnapshotLoadOptions::default() },
-    )?;
+    let options =
+        SnapshotLoadOptions { resumes: true, keeps_expired, ..SnapshotLoadOptions::default() };
+    let attempt = || load(server, options).map(drop);
+    replication::load_own_files(server, None, attempt, LoadError::no_room)?;
     server.log_if_wanted();
     Ok(())
 }
@@ -159,6 +167,7 @@ fn load_file(
     server.loading.end();
     let outcome = filled.map_err(|cause| match cause.fault {
         Fault::Refused(why) => LoadError::Refused { path: name(), why },
+        Fault::NoRoom(why) => LoadError::NoRoom { path: name(), why },
         _ => LoadError::Content { path: name(), cause },
     })?;
     if !outcome.is_checked {

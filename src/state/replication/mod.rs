@@ -24,6 +24,7 @@ use crate::base::number::parse_i64;
 use crate::base::{Millis, ReplId};
 use crate::replication::old_replicas::OldReplicas;
 use crate::replication::origin::StreamOrigin;
+use crate::replication::shortage::OwnFiles;
 use crate::replication::{BacklogState, Phase, Replica, Role};
 
 /// The replication role, shared by all threads.
@@ -37,6 +38,7 @@ pub struct Replication {
     pub promotions: Promotions,
     pub old_replicas: Mutex<OldReplicas>,
     pub origin: StreamOrigin,
+    pub own_files: Mutex<OwnFiles>,
 }
 
 impl Replication {
@@ -50,6 +52,7 @@ impl Replication {
             promotions: Promotions::default(),
             old_replicas: Mutex::default(),
             origin: StreamOrigin::default(),
+            own_files: Mutex::default(),
         }
     }
 

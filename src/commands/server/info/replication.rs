@@ -4,6 +4,7 @@ use super::field::{Field, Lines, counter, each, gauge, text};
 use super::reading::Reading;
 use crate::base::{Millis, NodeId};
 use crate::replication::role::{Failover, LinkStatus, Transfer, Upstream};
+use crate::replication::shortage::Shortage;
 use crate::replication::sync::Replica;
 use crate::replication::{Phase, ReplicationIds};
 use crate::shard::{Problem, Report};
@@ -75,6 +76,21 @@ pub(super) const FIELDS: &[Field] = &[
     ),
     text("master_link_down_reason", "Why the link is down, once an attempt has failed.", |it| {
         it.replication().upstream.as_ref().and_then(|primary| primary.last_error.clone()).into()
+    }),
+    text(
+        "replica_memory_shortage",
+        "The input that [does not fit](../operating/replication.md#a-replica-that-lacks-memory) \
+         this replica's container, if any: `full-sync`, `stream` or `own-files`.",
+        |it| shortage(it).map(|shortage| shortage.stopped.name()).into(),
+    ),
+    gauge("replica_memory_limit", "In a shortage, the limit that was reached, in bytes.", |it| {
+        shortage(it).map(|shortage| shortage.no_room.limit).into()
+    }),
+    gauge("replica_memory_needed", "In a shortage, the bytes that the primary uses.", |it| {
+        shortage(it).and_then(|shortage| shortage.primary_bytes).into()
+    }),
+    text("replica_memory_remedy", "The ways to end that shortage.", |it| {
+        shortage(it).map(|shortage| shortage.remedy()).into()
     }),
     gauge("slave_priority", "The setting `replica-priority`.", |it| {
         it.replication().upstream.as_ref().map(|_| it.settings.replica_priority).into()
@@ -227,6 +243,10 @@ pub(super) const FIELDS: &[Field] = &[
         |it| it.replication().shard.as_ref().map(|shard| shard.needed).into(),
     ),
 ];
+
+fn shortage(reading: &Reading<'_>) -> Option<Shortage> {
+    reading.replication().upstream.as_ref()?.shortage
+}
 
 fn problem<'a>(reading: &'a Reading<'_>) -> Option<&'a Problem> {
     reading.replication().shard.as_ref()?.problem.as_ref()

@@ -157,9 +157,11 @@ pub fn load<R: Read>(
 /// Adds a newer version to a fault that it may have caused.
 fn with_version(fault: Fault, version: Version) -> Fault {
     match fault {
-        Fault::Io(_) | Fault::Refused(_) | Fault::Database(_) | Fault::UnsupportedKey { .. } => {
-            fault
-        }
+        Fault::Io(_)
+        | Fault::Refused(_)
+        | Fault::NoRoom(_)
+        | Fault::Database(_)
+        | Fault::UnsupportedKey { .. } => fault,
         _ if version.is_newer() => Fault::Newer(version.number, Box::new(fault)),
         _ => fault,
     }

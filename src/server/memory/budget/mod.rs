@@ -12,7 +12,7 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use self::governor::{Governor, Observation, Verdict};
-pub(in crate::server) use self::load::LoadBudget;
+pub(in crate::server) use self::load::{LoadBudget, StreamBudget};
 use super::resources::{self, ResidentSize};
 use crate::base::Millis;
 use crate::engine::unix_millis;

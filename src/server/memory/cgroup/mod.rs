@@ -9,7 +9,7 @@ mod usage;
 use std::sync::Arc;
 
 use self::group::Group;
-pub(in crate::server) use self::usage::{Headroom, Usage};
+pub(in crate::server) use self::usage::Usage;
 use super::resources;
 use crate::config::Settings;
 use crate::state::Server;

@@ -1,6 +1,7 @@
 use std::fs;
 
 use super::group::{Limit, UNLIMITED_MIN};
+use super::usage::Headroom;
 use super::*;
 use crate::base::Millis;
 

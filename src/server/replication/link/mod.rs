@@ -2,7 +2,9 @@
 
 mod full_sync;
 mod identity;
+mod primary_info;
 mod shard;
+mod shortage;
 mod stream;
 
 use std::convert::Infallible;
@@ -21,6 +23,7 @@ use crate::engine::{Worker, unix_millis};
 use crate::replication::Handshake;
 use crate::replication::handshake::{Action, Failure, HandshakeParams, Input, REPLY_LIMIT};
 use crate::replication::role::{self, Failover, LinkStatus, Role};
+use crate::replication::shortage::OwnFiles;
 use crate::server::net::{Dialer, Source};
 use crate::shard::MemberEvent;
 use crate::state::conditions::Condition;
@@ -93,6 +96,10 @@ impl PrimaryLink {
                 last_logged = (reason, now);
             }
             self.set_link(LinkStatus::Connect);
+            if let Some((stopped, no_room)) = cut.no_room() {
+                self.wait_for_room(stopped, no_room).await;
+                continue;
+            }
             if cut.is_lasting() {
                 let pause = self.backoff.pause(unix_millis());
                 let seconds = pause.as_secs();
@@ -157,14 +164,14 @@ impl PrimaryLink {
         // for the primary's node ID.
         let lacks_id = self.server.cluster.is_some() && self.cluster_primary.is_none();
         while lacks_id || self.server.conditions.load().contains(Condition::LOADING) {
+            if let OwnFiles::TooLarge(why) = *self.server.replication.own_files.lock() {
+                return Err(LinkError::OwnFilesTooLarge(why));
+            }
             sleep(RETRY_FAILOVER).await;
         }
         self.set_link(LinkStatus::Connecting);
-        self.dialer.source = Source::new(&self.server.settings.load(), Vec::new());
-        let opened = self.dialer.dial_link(host, port, self.timeout(), is_tls).await;
-        let stream = opened.map_err(LinkError::Unreachable)?;
+        let mut wire = self.dial(host, port, is_tls).await?;
         self.set_link(LinkStatus::Handshake);
-        let mut wire = Wire::new(stream, self.timeout());
         let mut is_legacy = false;
         match self.handshake(&mut wire).await? {
             SyncMode::Partial(id) => self.resume(id),
@@ -183,6 +190,19 @@ impl PrimaryLink {
             "link to the primary is up"
         );
         self.apply_stream(&mut wire, is_legacy).await
+    }
+
+    async fn dial(&mut self, host: &str, port: u16, is_tls: bool) -> Result<Wire, LinkError> {
+        self.dialer.source = Source::new(&self.server.settings.load(), Vec::new());
+        let opened = self.dialer.dial_link(host, port, self.timeout(), is_tls).await;
+        Ok(Wire::new(opened.map_err(LinkError::Unreachable)?, self.timeout()))
+    }
+
+    /// The optional user name and the password for the primary.
+    fn login(&self) -> Option<(Option<Vec<u8>>, Vec<u8>)> {
+        let settings = self.server.settings.load();
+        let password = settings.masterauth.clone().filter(|password| !password.is_empty())?;
+        Some((settings.masteruser.clone().filter(|user| !user.is_empty()), password))
     }
 
     async fn handshake(&mut self, wire: &mut Wire) -> Result<SyncMode, LinkError> {
@@ -228,15 +248,13 @@ impl PrimaryLink {
     fn handshake_params(&self) -> HandshakeParams {
         let settings = self.server.settings.load();
         let end = self.server.log.end();
-        let password = settings.masterauth.clone().filter(|password| !password.is_empty());
-        let user = settings.masteruser.clone().filter(|user| !user.is_empty());
         let announced = settings.replica_announce_port;
         let member = self.member(settings.min_replicas_to_ack > 0);
         self.with_role(|role| HandshakeParams {
             // A primary in a manual failover does not identify as a member: its target is not the
             // leader yet.
             member: member.filter(|_| role.failover != Failover::InProgress),
-            auth: password.map(|password| (user, password)),
+            auth: self.login(),
             port: if announced == 0 { settings.replication_port() } else { announced },
             ip: settings.replica_announce_ip.clone().filter(|ip| !ip.is_empty()),
             cached_position: role.can_partial_resync.then_some((role.identity.id, end)),

@@ -23,6 +23,7 @@ use crate::engine::{ParallelApply, Progress, Session};
 use crate::replication::WritePosition;
 use crate::replication::catch_up::CatchUp;
 use crate::resp::encode_command;
+use crate::server::memory::budget::StreamBudget;
 use crate::server::net::Stream;
 use crate::server::replication::receive::{LinkError, Wire};
 use crate::state::replication::durability::Requirement;
@@ -85,7 +86,9 @@ impl PrimaryLink {
             is_drained: false,
         };
         let mut ticks = tokio::time::interval(ACKNOWLEDGE_EVERY);
+        let mut budget = StreamBudget::open();
         loop {
+            budget.check(&self.server).map_err(LinkError::StreamTooLarge)?;
             let progress = self.run(&mut state, wire);
             let acknowledge = state.session.client.acknowledge.take();
             if let Some(offset) = acknowledge.filter(|_| !is_legacy) {

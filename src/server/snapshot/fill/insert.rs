@@ -101,7 +101,7 @@ impl<'a> Inserter<'a> {
     }
 
     fn report(&self, bytes: usize) -> Result<(), Fault> {
-        self.budget.advance(bytes).map_err(|why| Fault::Refused(why.to_string()))
+        self.budget.advance(bytes).map_err(Fault::NoRoom)
     }
 
     fn fails(&self, error: RdbError) {

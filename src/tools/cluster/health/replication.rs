@@ -119,6 +119,9 @@ impl Cluster<'_> {
         if let Some(finding) = self.reported_problem(me, info).filter(|_| is_own) {
             return Some(finding);
         }
+        if let Some(finding) = self.memory_shortage(me, info, primary) {
+            return Some(finding);
+        }
         if let Some(problem) = info.link_problem(&primary.name()) {
             let reason = info.text("master_link_down_reason");
             let is_about_login = ["AUTH", "WRONGPASS", "NOPERM", "masterauth", "password"]
@@ -151,6 +154,22 @@ impl Cluster<'_> {
             format!("replica {name} lags behind {primary} by more than {seconds} s ({bytes})"),
             "a failover now would lose writes: check the replica's load and the network",
         ))
+    }
+
+    /// A replica's report that its container is too small.
+    fn memory_shortage(&self, me: &Member, info: &Info, primary: &Member) -> Option<Finding> {
+        if info.text("replica_memory_shortage").is_empty() {
+            return None;
+        }
+        let limit = show::bytes(info.number("replica_memory_limit"));
+        let used = self.info(primary).map(|info| show::bytes(info.number("used_memory")));
+        let used = used.map(|used| format!(", and its primary {} uses {used}", primary.name()));
+        let what = format!(
+            "replica {} cannot fit its shard's data: its memory limit is {limit}{}",
+            me.address,
+            used.unwrap_or_default()
+        );
+        Some(Finding::error(what, info.text("replica_memory_remedy")))
     }
 
     /// A replica's report that its primary lacks `min-replicas-to-ack`. Such a primary does not
