@@ -1,6 +1,7 @@
 //! A connection's request queue: requests are received, parsed and then run in order.
 
 use crate::resp::{Batch, BufferPool, Limits, Parser, ProtocolError, RawRequest};
+use crate::state::account::Holding;
 
 /// The input of a connection that has not run yet.
 #[derive(Debug, Default)]
@@ -40,6 +41,17 @@ impl Requests {
     #[inline]
     pub fn wire_len_of(&self, index: usize) -> u64 {
         self.batch.wire_len(self.next + index)
+    }
+
+    /// The memory of the requests.
+    #[inline]
+    pub fn holding(&self) -> Holding {
+        let big = self.batch.big_bytes();
+        Holding {
+            total: self.parser.resident() + self.batch.heap_bytes() + big,
+            collected: self.parser.collected() + big,
+            missing: self.parser.missing(),
+        }
     }
 
     /// Marks `count` more requests as run.

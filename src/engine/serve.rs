@@ -22,6 +22,7 @@ use crate::commands::{
 use crate::keyspace::{Key, Reservation};
 use crate::resp::{Encoder, Proto, Value};
 use crate::spec::CmdError;
+use crate::state::account::ACCOUNT;
 use crate::state::clients::waiters::{Call, QueuePosition, Served, Waiter};
 use crate::state::clients::watches::Name;
 use crate::state::{Client, ClientFlags, Mail, Server};
@@ -300,12 +301,16 @@ fn answer_error(cx: &mut Ctx<'_>, waiter: &Arc<Waiter>, proto: Proto, error: &Cm
 /// replication log has the command's changes. `pushes` are the invalidations that the command
 /// caused for this client; they follow the reply.
 fn answer(cx: &mut Ctx<'_>, waiter: &Arc<Waiter>, out: Encoder, pushes: Vec<Arc<Value>>) {
+    const COMPARED_MAX: usize = 8;
     cx.server.waiters.leave(waiter);
     if out.is_over_limit() {
         reply_limit::record_excess(cx.server, &waiter.client);
         return waiter.client.post(Mail::Kill);
     }
-    let reply = out.into_bytes().into();
+    // The readers of one stream all get the same reply, in one of two protocols.
+    let reply = out.into_bytes();
+    let same = cx.effects.served.iter().rev().take(COMPARED_MAX).find(|it| it.reply == reply);
+    let reply = same.map_or_else(|| ACCOUNT.share(reply), |it| it.reply.clone());
     let pushes = pushes.into_iter().map(|push| (Arc::clone(&waiter.client), push)).collect();
     cx.effects.served.push(Served { waiter: Arc::clone(waiter), reply, pushes });
 }

@@ -102,6 +102,13 @@ impl Batch {
             + self.bigs.capacity() * size_of::<Arc<Vec<u8>>>()
     }
 
+    /// The bytes of the big arguments, which are not in the parser's buffer.
+    #[inline]
+    #[must_use]
+    pub fn big_bytes(&self) -> usize {
+        self.bigs.iter().map(|big| big.len()).sum()
+    }
+
     #[inline]
     #[must_use]
     pub fn len(&self) -> usize {
@@ -223,6 +230,11 @@ impl Parts {
         self.spans.push(Span::of_big(self.bigs.len()));
         self.big_bytes += big.len();
         self.bigs.push(Arc::new(big));
+    }
+
+    /// The part of [`Parts::heap_bytes`] that is in use.
+    pub(super) fn used_bytes(&self) -> usize {
+        self.big_bytes + self.spans.len() * size_of::<Span>()
     }
 
     /// Memory held besides the input buffer.

@@ -6,7 +6,7 @@ use std::io::IoSlice;
 use bytes::Bytes;
 
 use super::buffer_pool::{BUFFER_KEPT_MAX, BufferPool};
-use super::encoder::{Encoder, SHARED_MIN};
+use super::encoder::{Encoder, SHARED_MIN, SHARED_PUSH_MIN};
 
 #[derive(Debug)]
 enum Chunk {
@@ -36,6 +36,8 @@ pub struct OutputQueue {
     /// The number of bytes of the first buffer that have been sent.
     sent: usize,
     pending: usize,
+    /// The capacity of the owned chunks.
+    owned: usize,
 }
 
 impl OutputQueue {
@@ -84,6 +86,13 @@ impl OutputQueue {
         chunks + self.front.capacity() + self.chunks.capacity() * size_of::<Chunk>()
     }
 
+    /// Bytes held, without the shared ones.
+    #[inline]
+    #[must_use]
+    pub fn owned_bytes(&self) -> usize {
+        self.owned + self.front.capacity() + self.chunks.capacity() * size_of::<Chunk>()
+    }
+
     /// Returns an empty queue's buffers to the pool.
     #[inline]
     pub fn give_back(&mut self, buffers: &mut BufferPool) {
@@ -110,13 +119,15 @@ impl OutputQueue {
             self.push(part.clone());
             from = *at;
         }
-        self.push_copy(&encoder.buf[from..]);
+        // Spare room pays off only in a backlog of many small replies.
+        let spare = if encoder.shared.is_empty() { self.owned.min(SHARED_MIN) } else { 0 };
+        self.copy_into_chunk(&encoder.buf[from..], spare);
         encoder.clear();
     }
 
     /// Queues bytes that may be shared with other connections.
     pub fn push(&mut self, bytes: Bytes) {
-        if bytes.len() < SHARED_MIN {
+        if bytes.len() < SHARED_PUSH_MIN {
             return self.push_copy(&bytes);
         }
         self.pending += bytes.len();
@@ -145,6 +156,7 @@ impl OutputQueue {
             _ => {
                 let mut chunk = Vec::with_capacity(bytes.len().max(capacity_min));
                 chunk.extend_from_slice(bytes);
+                self.owned += chunk.capacity();
                 self.chunks.push_back(Chunk::Owned(chunk));
             }
         }
@@ -196,7 +208,9 @@ impl OutputQueue {
             && self.sent >= first.bytes().len()
         {
             self.sent -= first.bytes().len();
-            self.chunks.pop_front();
+            if let Some(Chunk::Owned(chunk)) = self.chunks.pop_front() {
+                self.owned -= chunk.capacity();
+            }
         }
     }
 

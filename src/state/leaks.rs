@@ -7,6 +7,7 @@
 use std::fmt;
 use std::sync::atomic::Ordering;
 
+use super::account::ACCOUNT;
 use super::conditions::Condition;
 use super::metrics::handshakes::HANDSHAKES;
 use super::{ClientFlags, Server};
@@ -103,6 +104,7 @@ impl Server {
             ("clients that wait for durability", self.durability.waiting()),
             ("clients that wait for flow control", self.replication.writers.waiting()),
             ("gateway clients that wait for a shard", for_shard),
+            ("clients that wait for memory", ACCOUNT.waiting()),
         ] {
             leaks.expect_zero(Resource::Waiters, what, count);
         }
@@ -112,6 +114,7 @@ impl Server {
         self.memory.find_leaks(leaks);
         for (what, bytes) in [
             ("bytes of eviction notices", self.clients.eviction_notices.bytes()),
+            ("bytes charged to the account", ACCOUNT.charged() as u64),
             ("bytes of removed values", self.keyspace.accounting().removed()),
             ("bytes that wait for lazy freeing", self.garbage.pending_bytes()),
         ] {

@@ -5,6 +5,7 @@
 //! Hot counters are per worker. Only their owner writes them, so counting a command never bounces a
 //! cache line between cores.
 
+pub mod account;
 pub mod acl;
 pub mod autopilot;
 pub mod clients;

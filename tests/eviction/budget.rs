@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use support::shards::{field, info_number};
-use support::{Client, StopOnDrop, TestServer, encode, eventually, gateway};
+use support::{Client, StopOnDrop, TestServer, encode, eventually};
 
 use super::{MIB, containers};
 
@@ -134,25 +134,4 @@ fn value_that_can_never_fit_evicts_nothing() {
     client.check("SETRANGE k 20000000 v => -OOM\nSETBIT k 160000000 1 => -OOM\nSET k v => +OK");
     assert_eq!(info_number(&server, "evicted_keys"), 0);
     assert!(client.call(&["SET", "k", &huge[..10 << 20]]).is_ok(), "this one displaces keys");
-}
-
-#[test]
-#[ignore = "slow"]
-fn large_requests_through_a_gateway_wait_for_room() {
-    let files = tempfile::tempdir().expect("a directory");
-    let limit = 128 * MIB;
-    std::fs::write(files.path().join("memory.max"), limit.to_string()).expect("written");
-    let nodes = gateway::primaries(&["--cgroup-dir", &files.path().display().to_string()]).nodes;
-    let request = encode(&["SET", "a", &"v".repeat(1 << 20)]);
-    nodes[2].client().check("CLIENT PAUSE 1000 WRITE => +OK");
-    std::thread::scope(|scope| {
-        for mut client in [(); 100].map(|()| gateway::client(&nodes[0])) {
-            let request = &request;
-            scope.spawn(move || {
-                client.send(request).expect("sent");
-                client.check("=> +OK");
-            });
-        }
-    });
-    assert!(nodes[0].peak_resident_bytes() <= limit, "{}", nodes[0].peak_resident_bytes());
 }

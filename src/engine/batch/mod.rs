@@ -12,6 +12,7 @@
 
 mod logins;
 mod maxmemory;
+mod pace;
 mod postpone;
 mod steps;
 mod value_size;
@@ -51,6 +52,10 @@ pub(super) fn run(session: &mut Session, worker: &mut Worker, stack: Stack<'_>) 
                 if session.client.flags.contains(ClientFlags::CLOSE_AFTER_REPLY) {
                     return Some(0);
                 }
+            }
+            Err(Retry::Admitted) => {
+                session.queued = None;
+                return Some(0);
             }
             Err(Retry::Alone) => options.one_by_one = true,
             Err(Retry::Exclusive) => options.exclusive = true,

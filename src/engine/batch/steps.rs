@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use super::value_size;
+use super::{pace, value_size};
 use crate::base::Millis;
 use crate::cluster::ClusterView;
 use crate::commands::admission::confirmation::{self, ReplyKind};
@@ -107,7 +107,10 @@ pub(super) fn run(
     for step in &mut *steps {
         // Planning assumed that MULTI succeeds. If it failed, the rest is planned again.
         let is_misplanned = step.queued && !cx.client.flags.contains(ClientFlags::MULTI);
-        if is_misplanned || value_size::must_leave(cx, step, keys, (ran.taken, len)) {
+        if is_misplanned
+            || pace::ends_batch(cx, step, keys, ran.taken)
+            || value_size::must_leave(cx, step, keys, (ran.taken, len))
+        {
             break;
         }
         let changes = cx.effects.changes;

@@ -64,6 +64,17 @@ impl Session {
         }
     }
 
+    /// Like [`Session::deliver`], for a connection whose output may wait: it shares a push with the
+    /// other recipients, which is slower than a copy.
+    pub fn deliver_shared(&mut self, mail: Mail) {
+        match mail {
+            Mail::Push(value) if !self.client.flags.contains(ClientFlags::CLOSE_AFTER_REPLY) => {
+                self.placeholders.end(&mut self.out).shared_push(&value);
+            }
+            other => self.deliver(other),
+        }
+    }
+
     /// Writes the reply that another thread has computed for this blocked client.
     fn write_served(&mut self, reply: Bytes, logged_to: Option<WritePosition>) {
         let Some(Wait::Keys(wait)) = self.wait.take() else { return };

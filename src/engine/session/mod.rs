@@ -18,6 +18,7 @@ use super::wait::{DeferredReplies, DurabilityWait, Outcome, Wait, Wakeup};
 use crate::base::Millis;
 use crate::keyspace::Ticket;
 use crate::resp::{BufferPool, Encoder, Mark, Parser};
+use crate::state::account::Holding;
 use crate::state::replication::durability::Requirement;
 use crate::state::replication::writer_queue::WriteTurn;
 use crate::state::{Client, ClientFlags, Server};
@@ -161,6 +162,27 @@ impl Session {
     #[must_use]
     pub fn is_killed(&self) -> bool {
         self.killed
+    }
+
+    /// The memory of the session's requests, transaction and output.
+    #[inline]
+    #[must_use]
+    pub fn holding(&self) -> Holding {
+        let requests = self.requests.holding();
+        let is_queueing = self.client.flags.contains(ClientFlags::MULTI);
+        let queued = if is_queueing { self.client.transaction.heap_bytes() } else { 0 };
+        Holding {
+            total: requests.total + queued + self.out.heap_bytes(),
+            collected: requests.collected + queued,
+            ..requests
+        }
+    }
+
+    /// Whether the latest turn has ended before a request that the memory account must admit.
+    #[inline]
+    #[must_use]
+    pub fn needs_admission(&self) -> bool {
+        self.client.pace.is_some_and(|pace| pace.needs_admission)
     }
 
     /// Publishes the buffer sizes for CLIENT LIST. `other_input` is the length and the capacity of

@@ -51,6 +51,7 @@ impl Session {
         // Later output, such as a protocol error, is not part of the last reply.
         deferred.replies.begin(&self.out);
         if is_closing(self)
+            || self.has_reached_pace()
             || worker.server.log.is_at_limit()
             || worker.server.acl.version() != self.client.user_version
             || stack.suspender().is_some_and(|it| it.has_suspended())

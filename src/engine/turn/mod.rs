@@ -13,6 +13,7 @@ use super::wait::Wait;
 use super::worker::Worker;
 use crate::commands::admission;
 use crate::state::ClientFlags;
+use crate::state::account::SMALL_MAX;
 
 /// Requests parsed before the first of them runs.
 const PARSED_MAX: usize = 256;
@@ -89,7 +90,7 @@ impl Session {
             // After a suspension, yield so that new mailbox messages are handled first.
             let was_suspended = stack.suspender().is_some_and(|it| it.has_suspended());
             let ends_early = turn > 0 && (imports || self.has_enough_output(worker));
-            if turn >= TURN_MAX || ends_early || was_suspended {
+            if turn >= TURN_MAX || ends_early || self.needs_admission() || was_suspended {
                 return Some(Progress::Yielded);
             }
             if (imports || self.client.restores) && self.awaits_training(worker) {
@@ -108,7 +109,13 @@ impl Session {
     #[inline]
     fn has_enough_output(&self, worker: &mut Worker) -> bool {
         self.out.len() >= TURN_OUTPUT_MAX
+            || self.has_reached_pace()
             || (self.out.len() >= TIGHT_OUTPUT_MAX && has_too_much_output(worker))
+    }
+
+    #[inline]
+    fn has_reached_pace(&self) -> bool {
+        self.client.pace.is_some_and(|pace| pace.ends_turn(self.out.len()))
     }
 
     /// Reloads the connection's user after an ACL change. Disconnects the client if its user was
@@ -142,6 +149,7 @@ impl Session {
         // next.
         let max = match limits.authenticated {
             false => 1,
+            true if self.client.pace.is_some_and(|it| it.portion < SMALL_MAX) => TIGHT_PARSED_MAX,
             true if has_too_much_output(worker) => TIGHT_PARSED_MAX,
             true => PARSED_MAX,
         };

@@ -43,7 +43,7 @@ fn run(side: Side, bytes: &[u8], step: usize) -> Outcome {
         trunk.close(id, true);
         links.push(read);
     }
-    assert!(trunk.is_idle());
+    assert!(trunk.is_idle() && trunk.held_bytes() == trunk.output().len());
     let decoded = super::Decoder::default().feed(trunk.output(), |_, _| Ok(()));
     assert_eq!(decoded, Ok(()), "the output consists of frames");
     (result, links, trunk.output().to_vec())

@@ -28,7 +28,10 @@ pub enum Kind {
     Refuse,
     /// The link's client has left, so the node must close the link if a request blocks.
     Abandon,
+    /// In place of a link ID, it has the window that its sender asks for, or zero for the full one.
+    /// Release 0.3.0 sends zero, and ignores the number.
     Ping,
+    /// The node's answer to a `Ping`, or its own request for a window, in the same form.
     Pong,
 }
 

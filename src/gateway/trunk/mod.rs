@@ -2,7 +2,8 @@
 //! the gateway's end and the node's end.
 //!
 //! A link sends only as much as its peer has granted it in credit. The driver can therefore always
-//! read the socket, and a link whose reader is slow delays no other link.
+//! read the socket, and a link whose reader is slow delays no other link. An end that is
+//! short of memory asks its peer to use only a part of that credit.
 //!
 //! The module imports nothing from the server, so that its fuzz target builds quickly.
 
@@ -22,6 +23,8 @@ pub use self::frame::{LinkId, PAYLOAD_MAX, Violation};
 
 /// The most bytes of a link, in each direction, that its reader has not taken.
 const WINDOW: usize = 256 * 1024;
+/// The smallest window that a peer can ask for.
+const WINDOW_MIN: usize = 1024;
 /// While this many bytes wait for the socket, links wait for their turn to write.
 const OUTPUT_TARGET: usize = 256 * 1024;
 /// Only control frames can make the output exceed this, and only if the peer does not read.
@@ -127,6 +130,11 @@ pub struct Trunk {
     waiting: VecDeque<(LinkId, usize)>,
     /// On the node: the links that the driver has yet to serve or refuse, with their logins.
     opened: Vec<(LinkId, Vec<u8>)>,
+    /// The window that this end has asked for, and the one that its peer has asked for.
+    window: usize,
+    peer_window: usize,
+    /// The capacity of all links' unread bytes.
+    unread_capacity: usize,
     is_probing: bool,
     is_retired: bool,
     is_lost: bool,
@@ -142,6 +150,9 @@ impl Trunk {
             output: Output { bytes: Vec::new(), driver: Waker::noop().clone(), is_due: false },
             waiting: VecDeque::new(),
             opened: Vec::new(),
+            window: WINDOW,
+            peer_window: WINDOW,
+            unread_capacity: 0,
             is_probing: false,
             is_retired: false,
             is_lost: false,
@@ -151,6 +162,54 @@ impl Trunk {
     #[inline]
     fn link(&mut self, id: LinkId) -> &mut Link {
         self.links.get_mut(&id).expect("the link is open")
+    }
+
+    fn remove(&mut self, id: LinkId) -> Option<Link> {
+        self.links.remove(&id).inspect(|link| self.unread_capacity -= link.unread.capacity())
+    }
+}
+
+/// The limit on memory.
+impl Trunk {
+    /// The memory of the data that waits in this end.
+    pub fn held_bytes(&self) -> usize {
+        self.unread_capacity + self.output.bytes.len()
+    }
+
+    pub fn window(&self) -> usize {
+        self.window
+    }
+
+    /// Asks the peer to leave at most this many bytes of each link unread here.
+    pub fn set_window(&mut self, bytes: usize) {
+        let window = bytes.clamp(WINDOW_MIN, WINDOW);
+        if std::mem::replace(&mut self.window, window) == window {
+            return;
+        }
+        self.send_heartbeat();
+        // These links would get no further data, and so never return their credit.
+        for (&id, link) in &mut self.links {
+            if link.unread.is_empty() && link.uncredited >= window / 2 && link.end.is_none() {
+                self.output.begin(Kind::Credit, id, std::mem::take(&mut link.uncredited));
+            }
+        }
+    }
+
+    fn send_heartbeat(&mut self) {
+        let kind = if self.side == Side::Gateway { Kind::Ping } else { Kind::Pong };
+        self.output.frame(kind, if self.window < WINDOW { self.window as u64 } else { 0 }, &[]);
+    }
+
+    fn follow_window(&mut self, asked: u64) {
+        let window = match asked {
+            0 => WINDOW,
+            _ => asked.clamp(WINDOW_MIN as u64, WINDOW as u64) as usize,
+        };
+        let before = std::mem::replace(&mut self.peer_window, window);
+        if window > before {
+            let stopped = self.links.values().filter(|link| WINDOW - link.credit >= before);
+            stopped.for_each(|link| link.waker.wake_by_ref());
+        }
     }
 }
 
@@ -179,8 +238,14 @@ impl Trunk {
     fn on_frame(&mut self, header: Header, payload: &[u8]) -> Result<(), Violation> {
         match (header.kind, self.side) {
             (Kind::Open, Side::Node) => return self.on_open(header.link, payload),
-            (Kind::Ping, Side::Node) => self.output.frame(Kind::Pong, 0, &[]),
-            (Kind::Pong, Side::Gateway) => self.is_probing = false,
+            (Kind::Ping, Side::Node) => {
+                self.follow_window(header.link);
+                self.send_heartbeat();
+            }
+            (Kind::Pong, Side::Gateway) => {
+                self.follow_window(header.link);
+                self.is_probing = false;
+            }
             (Kind::Data | Kind::Credit | Kind::Close, _)
             | (Kind::Abandon, Side::Node)
             | (Kind::Refuse, Side::Gateway) => return self.on_link_frame(header, payload),
@@ -214,7 +279,9 @@ impl Trunk {
         match header.kind {
             _ if link.end.is_some() => return Err(Violation("frame after the end of its link")),
             Kind::Data if header.len <= WINDOW - link.uncredited => {
+                self.unread_capacity -= link.unread.capacity();
                 link.unread.extend_from_slice(payload);
+                self.unread_capacity += link.unread.capacity();
                 link.uncredited += header.len;
                 link.has_received = true;
             }
@@ -236,7 +303,7 @@ impl Trunk {
 
     /// Refuses a new link, and drops its requests. See [`Kind::Refuse`] for `error`.
     pub fn refuse(&mut self, id: LinkId, error: &[u8]) {
-        self.links.remove(&id);
+        self.remove(id);
         self.output.frame(Kind::Refuse, id, error);
     }
 
@@ -312,7 +379,7 @@ impl Trunk {
     /// Asks the node for an answer, unless an earlier question is unanswered.
     pub fn probe(&mut self) {
         if !std::mem::replace(&mut self.is_probing, true) {
-            self.output.frame(Kind::Ping, 0, &[]);
+            self.send_heartbeat();
         }
     }
 
@@ -335,6 +402,7 @@ impl Trunk {
     /// Takes all bytes that have arrived. The owner need not read again before it is woken.
     #[inline]
     pub fn read(&mut self, id: LinkId, waker: &Waker) -> Poll<Result<Vec<u8>, End>> {
+        let window = self.window;
         let link = self.link(id);
         link.waker.clone_from(waker);
         if link.unread.is_empty() {
@@ -344,10 +412,11 @@ impl Trunk {
         if link.end.is_some() {
             waker.wake_by_ref();
         }
-        if link.uncredited >= WINDOW / 2 && link.end.is_none() {
+        if link.uncredited >= window / 2 && link.end.is_none() {
             let credit = std::mem::take(&mut link.uncredited);
             self.output.begin(Kind::Credit, id, credit);
         }
+        self.unread_capacity -= bytes.capacity();
         Poll::Ready(Ok(bytes))
     }
 
@@ -365,15 +434,16 @@ impl Trunk {
         waker: &Waker,
     ) -> Poll<Result<usize, End>> {
         let is_free = self.output.bytes.len() < OUTPUT_TARGET && self.waiting.is_empty();
+        let withheld = WINDOW - self.peer_window;
         let link = self.link(id);
         if let Some(end) = &link.end {
             return Poll::Ready(Err(end.clone()));
         }
         link.waker.clone_from(waker);
         let wanted: usize = slices.iter().map(|slice| slice.len()).sum();
-        let len = wanted.min(link.credit).min(PAYLOAD_MAX);
+        let len = wanted.min(link.credit.saturating_sub(withheld)).min(PAYLOAD_MAX);
         match link.turn {
-            _ if link.credit == 0 => return Poll::Pending,
+            _ if link.credit <= withheld => return Poll::Pending,
             Turn::Waiting => return Poll::Pending,
             Turn::None if !is_free => {
                 link.turn = Turn::Waiting;
@@ -400,6 +470,10 @@ impl Trunk {
         }
     }
 
+    pub fn has_ended(&mut self, id: LinkId) -> bool {
+        self.link(id).end.is_some()
+    }
+
     pub fn is_abandoned(&mut self, id: LinkId) -> bool {
         self.link(id).is_abandoned
     }
@@ -407,7 +481,7 @@ impl Trunk {
     /// Closes a link. Its peer still gets the bytes that it has written. Unless it `is_urgent`,
     /// the frame waits for other output or for [`Trunk::flush`], which saves both nodes a wake-up.
     pub fn close(&mut self, id: LinkId, is_urgent: bool) {
-        if self.links.remove(&id).is_some_and(|link| link.end.is_none()) {
+        if self.remove(id).is_some_and(|link| link.end.is_none()) {
             Header { kind: Kind::Close, link: id, len: 0 }.encode(&mut self.output.bytes);
         }
         if self.is_retired || (is_urgent && !self.output.bytes.is_empty()) {

@@ -166,3 +166,26 @@ fn node_refuses_links_beyond_the_limit() {
     pass(&mut node, &mut gateway);
     assert!(node.take_opened().is_empty() && !gateway.takes_links());
 }
+
+#[test]
+fn link_keeps_to_each_window_and_never_stops_for_good() {
+    const WINDOWS: [usize; 4] = [WINDOW_MIN, 4096, PAYLOAD_MAX, WINDOW];
+    let changes = WINDOWS.into_iter().flat_map(|old| WINDOWS.map(|new| (old, new)));
+    for ((old, new), side) in changes.flat_map(|it| [(it, Side::Gateway), (it, Side::Node)]) {
+        let (gateway, node, ids) = pair(1);
+        let (mut reader, mut writer) =
+            if side == Side::Gateway { (gateway, node) } else { (node, gateway) };
+        reader.set_window(old);
+        pass(&mut reader, &mut writer);
+        // Too little for the reader to return the credit.
+        let little = vec![0; old / 4];
+        assert!(writer.write(ids[0], &[IoSlice::new(&little)], Waker::noop()).is_ready());
+        for _ in 0..3 {
+            pass(&mut writer, &mut reader);
+            assert!(reader.read(ids[0], Waker::noop()).is_ready());
+            reader.set_window(new);
+            pass(&mut reader, &mut writer);
+            assert!((new / 2..=new).contains(&fill(&mut writer, ids[0])), "{old} to {new}");
+        }
+    }
+}

@@ -16,6 +16,8 @@ use crate::base::number::format_shortest;
 /// From this length on, a shared value is sent by reference. For shorter ones, a copy is cheaper
 /// than another I/O slice.
 pub const SHARED_MIN: usize = 16 * 1024;
+/// The same for a message that waits for many clients, whose copies would add up.
+pub const SHARED_PUSH_MIN: usize = 512;
 /// The longest bulk string that takes the fast path.
 const SHORT_BULK_MAX: usize = 24;
 /// Up to this many bytes of a deferred array's elements are shifted to insert its header.

@@ -1,9 +1,25 @@
 //! The encoding of a reply that is held as a tree.
 
-use super::{Encoder, SHARED_MIN};
+use super::{Encoder, SHARED_MIN, SHARED_PUSH_MIN};
 use crate::resp::Value;
 
 impl Encoder {
+    /// Like [`Encoder::value`] for a message or a line of MONITOR, but copies only a short one.
+    pub fn shared_push(&mut self, value: &Value) {
+        match value {
+            Value::Simple(line) if line.len() >= SHARED_PUSH_MIN => {
+                self.buf.push(b'+');
+                self.share(line.clone());
+                self.buf.extend_from_slice(b"\r\n");
+            }
+            Value::EncodedPush { len, elements } if elements.len() >= SHARED_PUSH_MIN => {
+                self.push(*len);
+                self.share(elements.clone());
+            }
+            _ => self.value(value),
+        }
+    }
+
     /// Writes a reply held as a tree; recurses as deep as the tree is.
     pub fn value(&mut self, value: &Value) {
         match value {

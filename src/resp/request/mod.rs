@@ -236,6 +236,28 @@ impl Parser {
         self.capacity() + len.saturating_sub(self.big.capacity())
     }
 
+    /// [`Parser::buffered`], and the complete big arguments of the request that is arriving.
+    #[inline]
+    #[must_use]
+    pub fn collected(&self) -> usize {
+        self.buffered() + self.parts.as_ref().map_or(0, |parts| parts.used_bytes())
+    }
+
+    /// The bytes that the big argument that is arriving still lacks.
+    #[inline]
+    #[must_use]
+    pub fn missing(&self) -> usize {
+        if let Stage::Big { len, .. } = self.stage { len - self.big.len() } else { 0 }
+    }
+
+    /// [`Parser::capacity`] without the part of a big argument that has not been written to.
+    #[inline]
+    #[must_use]
+    pub fn resident(&self) -> usize {
+        self.input.capacity() + self.big.len() + self.parts_bytes()
+    }
+
+    #[inline]
     fn parts_bytes(&self) -> usize {
         self.parts.as_ref().map_or(0, |parts| parts.heap_bytes())
     }

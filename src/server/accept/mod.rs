@@ -16,6 +16,7 @@ use super::net::listen::Service;
 use super::net::{AcceptPolicy, Handshakes, Listener, Port, Socket, tls};
 use super::workers::{Order, WorkerHandle};
 use crate::state::Server;
+use crate::state::account::ACCOUNT;
 use crate::state::clients::client::{Admission, Origin};
 use crate::state::clients::registry::FULL;
 
@@ -146,7 +147,8 @@ impl Admitter {
     fn admit(&self, origin: &Origin, max: usize) -> Result<(), &'static [u8]> {
         let Server { settings, acl, clients, .. } = &*self.server;
         let open = settings.load().protected_mode && acl.users().default_user().no_password;
-        if !descriptors::may_keep(origin.fd) || !clients.admit(max) {
+        let lacks_memory = ACCOUNT.refuses_clients.load(Ordering::Relaxed);
+        if lacks_memory || !descriptors::may_keep(origin.fd) || !clients.admit(max) {
             return Err(FULL);
         }
         if open && !origin.loopback {

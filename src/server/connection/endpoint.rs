@@ -94,6 +94,10 @@ impl Endpoint {
         matches!(self, Endpoint::Link(link) if link.is_abandoned())
     }
 
+    pub fn is_closed_link(&self) -> bool {
+        matches!(self, Endpoint::Link(link) if link.has_ended())
+    }
+
     pub fn time_since_input(&self) -> Option<Duration> {
         self.socket()?.time_since_input()
     }

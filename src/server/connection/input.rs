@@ -18,7 +18,9 @@ impl Connection {
                 self.rest();
                 Some(Poll::Pending)
             }
-            Poll::Ready(Ok(0) | Err(_)) if self.session.expects_reply() => {
+            Poll::Ready(Ok(0) | Err(_))
+                if self.session.expects_reply() || self.withholds_output() =>
+            {
                 self.ended = true;
                 Some(Poll::Pending)
             }
@@ -34,12 +36,20 @@ impl Connection {
         }
     }
 
+    /// Whether output is left that the socket might have taken, but for the memory account.
+    fn withholds_output(&self) -> bool {
+        self.budget.is_some() && self.backlog.is_some()
+    }
+
     /// As [`Connection::receive`], for a connection whose requests are held back until its client
     /// reads more replies. Also returns `None` when that backpressure has ended.
     #[cold]
     pub(super) fn receive_under_backpressure(&mut self, cx: &mut Context<'_>) -> Option<Poll<()>> {
-        if !self.has_backpressure() {
+        if !self.is_paused() {
             return None;
+        }
+        if self.ended {
+            return Some(Poll::Pending);
         }
         match self.read(cx) {
             Poll::Pending => return Some(Poll::Pending),
@@ -92,7 +102,8 @@ impl Connection {
     }
 
     #[inline]
-    pub(super) fn count_input(&self, read: usize) {
+    pub(super) fn count_input(&mut self, read: usize) {
+        self.note_read(read);
         let worker = self.context.worker.borrow();
         let stats = worker.server.stats.worker(worker.index);
         stats.reads.add(1);
@@ -102,6 +113,9 @@ impl Connection {
 
     /// Reads from the socket into the session's parser. Zero means end of file.
     fn read(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
+        if !self.may_read(cx) {
+            return Poll::Pending;
+        }
         let parser = self.session.parser();
         parser.borrow(&mut self.context.buffers.borrow_mut());
         self.endpoint.poll_read(cx, parser)

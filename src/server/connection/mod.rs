@@ -1,5 +1,6 @@
 //! One connection's task: moves bytes between its socket and its session.
 
+mod budget;
 pub(super) mod clients_cron;
 mod context;
 mod endpoint;
@@ -24,6 +25,7 @@ use std::time::Duration;
 
 use tokio::time::Sleep;
 
+use self::budget::Budget;
 pub(super) use self::context::WorkerContext;
 use self::endpoint::Endpoint;
 use self::input::LARGE_READS_MAX;
@@ -74,6 +76,8 @@ pub(super) struct Connection {
     backlog: Option<Box<OutputQueue>>,
     /// The exemption of the unsent output from `maxmemory`.
     unsent: Option<Box<Unsent>>,
+    /// Set under a container's memory limit.
+    budget: Option<Box<Budget>>,
     /// Bytes or messages have come since the session last ran.
     runnable: bool,
     /// Bytes have arrived since the connection was last idle.
@@ -123,6 +127,7 @@ impl Connection {
             context,
             backlog: None,
             unsent: None,
+            budget: None,
             runnable: false,
             has_read: false,
             is_new: true,
@@ -149,6 +154,7 @@ impl Connection {
         let client = Arc::clone(&self.session.client.shared);
         let keeps_socket = self.endpoint.socket().is_some() && !self.session.is_killed();
         if self.progress == Progress::BecomesReplica && keeps_socket {
+            self.leave_account();
             let Connection { endpoint, session, context, .. } = self;
             let stream = endpoint.into_socket()?;
             return Some(Box::pin(async move {
@@ -163,6 +169,7 @@ impl Connection {
             self.endpoint.write_last(scanner::KILLED);
         }
         client.close_mailbox();
+        self.discard_unsent();
         let mut socket = self.endpoint.into_socket();
         if let Some(stream) =
             socket.take_if(|_| self.session.client.becomes_trunk() && keeps_socket)
@@ -185,18 +192,32 @@ impl Connection {
         if self.suspended.is_some() {
             ready!(self.resume(cx));
         }
+        self.follow_account();
+        let outcome = self.serve(cx);
+        self.settle_before_sleep();
+        outcome
+    }
+
+    #[inline]
+    fn serve(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        // A gateway that has given up a delayed request may have sent newer writes since.
+        if self.waits_for_room() && self.endpoint.is_closed_link() {
+            return Poll::Ready(());
+        }
         let mut has_run = false;
         let mut budget = LARGE_READS_MAX;
         loop {
             self.released = false;
             self.read_mail(cx);
-            let is_paused = self.runnable && self.has_backpressure();
-            if self.runnable && !is_paused && !self.is_held_up() {
-                // Yield, or a client that gets no replies, such as a migration's source, would
-                // monopolize the worker.
-                if std::mem::replace(&mut has_run, true) {
-                    return yield_to_others(cx);
-                }
+            let is_paused = self.runnable && self.is_paused();
+            let wants_to_run = self.runnable && !is_paused && !self.is_held_up();
+            // Yield, or a client that gets no replies, such as a migration's source, would
+            // monopolize the worker.
+            if wants_to_run && std::mem::replace(&mut has_run, true) {
+                return yield_to_others(cx);
+            }
+            let lacks_room = wants_to_run && !self.may_run(cx);
+            if wants_to_run && !lacks_room {
                 self.run();
                 if self.suspended.is_some() {
                     return self.await_resumption(cx);
@@ -212,6 +233,7 @@ impl Connection {
             if self.session.is_killed()
                 || self.flush(cx, None).is_err()
                 || self.is_over_output_limit()
+                || self.outgrows_account()
             {
                 return Poll::Ready(());
             }
@@ -227,12 +249,21 @@ impl Connection {
             }
             let outcome = match is_paused {
                 true => self.receive_under_backpressure(cx),
+                false if lacks_room => Some(Poll::Pending),
                 false => self.outcome(cx).or_else(|| self.receive(cx)),
             };
             if let Some(outcome) = outcome {
                 return outcome;
             }
         }
+    }
+
+    /// Whether the connection must not run requests until its client has read more.
+    #[inline]
+    fn is_paused(&mut self) -> bool {
+        let is_running = matches!(self.progress, Progress::NeedsInput | Progress::Yielded);
+        self.has_backpressure()
+            || (is_running && self.must_drain() && !self.session.expects_reply())
     }
 
     /// The task's result after the session has run, or `None` if it should read more.
@@ -307,15 +338,16 @@ impl Connection {
             self.endpoint.socket().into_iter().for_each(Stream::cork);
         }
         self.is_held_up();
+        self.settle_large_work();
     }
 
     /// Hands the messages that have come to the session, which then has to run.
     fn read_mail(&mut self, cx: &Context<'_>) {
-        let mail = &mut *self.context.mail.borrow_mut();
-        self.session.client.shared.collect(cx.waker(), mail);
-        if mail.is_empty() {
+        self.session.client.shared.collect(cx.waker(), &mut self.context.mail.borrow_mut());
+        if self.context.mail.borrow().is_empty() {
             return;
         }
+        let mut mail = self.context.mail.take();
         if self.session.client.flags.contains(ClientFlags::POSTPONED) {
             self.record_activity(); // the wait must not count toward `timeout`
         }
@@ -323,9 +355,13 @@ impl Connection {
         let before = self.session.out().len();
         for mail in mail.drain(..) {
             self.released |= self.session.holds_output();
-            self.session.deliver(mail);
+            match self.budget {
+                Some(_) => self.deliver_within_budget(mail),
+                None => self.session.deliver(mail),
+            }
         }
         mail.shrink_to(MAIL_KEPT);
+        self.context.mail.replace(mail);
         self.runnable = true;
         self.held_up = false;
         if self.session.out().len() > before {
@@ -338,6 +374,7 @@ impl Connection {
         let parser = self.session.parser();
         parser.give_back(&mut self.context.buffers.borrow_mut());
         if parser.buffered() > 0 {
+            self.shrink_input();
             self.wait_for_rest();
         }
         self.publish_sizes();

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Instant;
 
+use super::budget::Budget;
 use super::limit::SoftLimitTimer;
 use super::slow_reader::Unsent;
 use super::timing::Timing;
@@ -26,6 +27,7 @@ pub(in crate::server) struct Moving {
     session: Session,
     backlog: Option<Box<OutputQueue>>,
     unsent: Option<Box<Unsent>>,
+    budget: Option<Box<Budget>>,
     runnable: bool,
     has_read: bool,
     is_new: bool,
@@ -78,6 +80,7 @@ impl Connection {
             context,
             backlog,
             unsent,
+            budget,
             runnable,
             has_read,
             is_new,
@@ -107,6 +110,7 @@ impl Connection {
             session,
             backlog,
             unsent,
+            budget,
             runnable,
             has_read,
             is_new,
@@ -127,6 +131,7 @@ impl Moving {
             Ok(stream) => Some(Connection {
                 backlog: self.backlog,
                 unsent: self.unsent,
+                budget: self.budget,
                 runnable: self.runnable,
                 has_read: self.has_read,
                 is_new: self.is_new,

@@ -10,7 +10,7 @@ use crate::server::net::Stream;
 use crate::state::ClientFlags;
 
 /// Chunks handed to one gathered write.
-const SLICES_MAX: usize = 32;
+pub(super) const SLICES_MAX: usize = 32;
 
 impl Connection {
     /// Bytes of output that the socket has not taken.
@@ -91,7 +91,10 @@ impl Connection {
         let out = relayed.unwrap_or(self.session.out());
         let mut count = 0;
         if let Some(whole) = out.whole().filter(|_| self.backlog.is_none()) {
-            count = sent.record(self.endpoint.poll_write(cx, whole))?;
+            count = sent.record(match &mut self.budget {
+                None => self.endpoint.poll_write(cx, whole),
+                Some(budget) => budget.poll_write(&mut self.endpoint, cx, &[IoSlice::new(whole)]),
+            })?;
         }
         if count == out.len() {
             out.clear();
@@ -110,7 +113,11 @@ impl Connection {
         while !backlog.is_empty() {
             let mut slices = [IoSlice::new(&[]); SLICES_MAX];
             let used = backlog.slices(&mut slices);
-            match sent.record(self.endpoint.poll_write_vectored(cx, &slices[..used]))? {
+            let written = match &mut self.budget {
+                None => self.endpoint.poll_write_vectored(cx, &slices[..used]),
+                Some(budget) => budget.poll_write(&mut self.endpoint, cx, &slices[..used]),
+            };
+            match sent.record(written)? {
                 0 => break,
                 count => backlog.advance(count),
             }

@@ -75,9 +75,18 @@ impl ResidentSize {
 
     /// The resident bytes, or zero if they are unknown.
     pub(in crate::server) fn read(&self) -> u64 {
+        self.field(1)
+    }
+
+    /// The resident bytes of mapped files, mainly the program. The kernel can reclaim them.
+    pub(in crate::server) fn of_files(&self) -> u64 {
+        self.field(2)
+    }
+
+    fn field(&self, index: usize) -> u64 {
         let mut buffer = [0; 128];
         let len = self.0.as_ref().and_then(|file| file.read_at(&mut buffer, 0).ok()).unwrap_or(0);
-        let pages = str::from_utf8(&buffer[..len]).ok().and_then(|text| text.split(' ').nth(1));
+        let pages = str::from_utf8(&buffer[..len]).ok().and_then(|text| text.split(' ').nth(index));
         pages.and_then(|pages| pages.parse::<u64>().ok()).unwrap_or(0) * page_bytes()
     }
 }

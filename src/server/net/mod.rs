@@ -12,6 +12,7 @@
 //! All TCP connections, incoming and outgoing, use `TCP_NODELAY`.
 
 mod address;
+mod buffers;
 mod datagrams;
 mod dial;
 mod encrypted;
@@ -25,6 +26,7 @@ mod stream;
 pub(crate) mod tls;
 
 pub(super) use self::address::Address;
+pub(super) use self::buffers::SocketBuffers;
 pub(super) use self::datagrams::Datagrams;
 pub(super) use self::dial::{Dialer, Source, link_config};
 pub(super) use self::handshakes::{AcceptPolicy, Handshakes, Port, is_tls_hello, log_rejection};

@@ -53,7 +53,7 @@ impl Stream {
         process::time_since_input(self.tcp()?.as_fd())
     }
 
-    fn tcp(&self) -> Option<&TcpStream> {
+    pub(super) fn tcp(&self) -> Option<&TcpStream> {
         match self {
             Stream::Tcp(stream) => Some(stream),
             Stream::Tls(stream) => Some(stream.socket()),
@@ -90,7 +90,7 @@ impl Stream {
         origin(&self.options(), self.is_tls(), peer)
     }
 
-    fn options(&self) -> SockRef<'_> {
+    pub(super) fn options(&self) -> SockRef<'_> {
         match self {
             Stream::Tcp(stream) => SockRef::from(stream),
             Stream::Tls(stream) => SockRef::from(stream.socket()),

@@ -13,5 +13,6 @@ mod syscalls;
 
 pub(crate) use syscalls::send_signal;
 pub(super) use syscalls::{
-    daemonize, is_init, open_syslog, page_bytes, reap_children, syslog, time_since_input, user_id,
+    SocketQueue, daemonize, is_init, is_writable, open_syslog, page_bytes, queued_bytes,
+    reap_children, syslog, time_since_input, user_id,
 };

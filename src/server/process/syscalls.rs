@@ -87,6 +87,44 @@ pub(in crate::server) fn time_since_input(_: BorrowedFd<'_>) -> Option<Duration>
     None
 }
 
+/// One of a socket's queues in the kernel.
+#[derive(Clone, Copy)]
+pub(in crate::server) enum SocketQueue {
+    Unread,
+    /// The output that TCP has not sent.
+    Unsent,
+    /// The output that the peer of a Unix socket has not read.
+    Undelivered,
+}
+
+/// The bytes in a socket's queue, or zero if the system does not report them.
+#[cfg(target_os = "linux")]
+pub(in crate::server) fn queued_bytes(socket: BorrowedFd<'_>, queue: SocketQueue) -> usize {
+    use std::os::fd::AsRawFd;
+    let request = match queue {
+        SocketQueue::Unread => libc::FIONREAD,
+        SocketQueue::Unsent => libc::SIOCOUTQNSD as libc::Ioctl,
+        SocketQueue::Undelivered => libc::TIOCOUTQ,
+    };
+    let mut bytes: c_int = 0;
+    // SAFETY: each of these requests writes one `int`, and `bytes` outlives the call.
+    unsafe { libc::ioctl(socket.as_raw_fd(), request, &raw mut bytes) };
+    usize::try_from(bytes).unwrap_or(0)
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(in crate::server) fn queued_bytes(_: BorrowedFd<'_>, _: SocketQueue) -> usize {
+    0
+}
+
+/// Whether a socket is writable or has failed. If not, the kernel reports when that changes.
+pub(in crate::server) fn is_writable(socket: BorrowedFd<'_>) -> bool {
+    use std::os::fd::AsRawFd;
+    let mut request = libc::pollfd { fd: socket.as_raw_fd(), events: libc::POLLOUT, revents: 0 };
+    // SAFETY: `request` is valid during the call, which does not block.
+    unsafe { libc::poll(&raw mut request, 1, 0) != 0 }
+}
+
 /// Whether a descriptor is a socket whose peer has closed it.
 #[cfg(target_os = "linux")]
 pub(super) fn is_closed_by_peer(fd: c_int) -> bool {

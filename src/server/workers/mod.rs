@@ -131,6 +131,7 @@ async fn tick(context: Rc<WorkerContext>) {
         context.balancer.tick(busy);
         context.sampler.tick();
         context.gateways.tick(&context);
+        crate::state::account::ACCOUNT.report();
         let stats = context.balancer.stats();
         let (user, system) = thread_cpu_micros();
         stats.busy_micros.store(busy.as_micros() as u64, Ordering::Relaxed);

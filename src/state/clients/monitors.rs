@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use parking_lot::RwLock;
 
 use crate::resp::Value;
+use crate::state::account::ACCOUNT;
 use crate::state::{ClientShared, Mail};
 
 /// The connections in MONITOR mode.
@@ -43,7 +44,7 @@ impl Monitors {
 
     /// Sends a line to all monitors. The write lock makes all of them see lines in the same order.
     pub fn show(&self, line: Vec<u8>) {
-        let line = Arc::new(Value::Simple(line.into()));
+        let line = Arc::new(Value::Simple(ACCOUNT.share(line)));
         self.clients.write().iter().for_each(|client| client.post(Mail::Push(Arc::clone(&line))));
     }
 }

@@ -4,6 +4,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 
 #[derive(Debug, Default)]
 pub struct BudgetStats {
+    pub used: AtomicU64,
+    pub used_by_others: AtomicU64,
     pub is_slowing: AtomicBool,
     pub write_slowdowns: AtomicU64,
     pub read_slowdowns: AtomicU64,

@@ -17,9 +17,6 @@ use crate::types::memory::allocated;
 const MOVED_MAX: u64 = 256 * 1024;
 /// The maximum number of attempts to take a reliable sample.
 const ATTEMPTS: usize = 5;
-/// Admitted requests may take `1 / ADMITTED_PART` of the container's room. The rest is for their
-/// copies, and for the commands that their transactions have yet to send.
-const ADMITTED_PART: u64 = 4;
 
 /// Resource usage as reported by the allocator and the system, in bytes and seconds.
 #[derive(Clone, Copy, Debug, Default)]
@@ -51,10 +48,6 @@ pub struct MemorySampler {
     snapshots: Arc<()>,
     /// The sum of all [`OutputShare`]s.
     unsent_output: Arc<CachePadded<AtomicU64>>,
-    /// The bytes of the large requests that gateway connections have admitted.
-    admitted: Arc<CachePadded<AtomicU64>>,
-    /// The most unsent output for which the container has room, or zero without a limit.
-    output_max: CachePadded<AtomicU64>,
     /// Refreshes all memory sizes of a sample. Unset if no such query is available.
     probe: OnceLock<fn(Resources) -> Resources>,
     read_at: AtomicU64,
@@ -79,8 +72,7 @@ pub fn output_allowance(maxmemory: u64) -> u64 {
 }
 
 impl Server {
-    /// Whether the unsent output of all connections exceeds the free memory and the allowance, or
-    /// the room in the container.
+    /// Whether the unsent output of all connections exceeds the free memory and the allowance.
     #[inline]
     #[must_use]
     pub fn has_too_much_output(&self, maxmemory: u64) -> bool {
@@ -89,8 +81,7 @@ impl Server {
             return false;
         }
         let free = maxmemory.saturating_sub(self.keyspace.accounting().used());
-        (maxmemory > 0 && unsent > free.saturating_add(output_allowance(maxmemory)))
-            || (1..unsent).contains(&self.memory.output_max.load(Ordering::Relaxed))
+        maxmemory > 0 && unsent > free.saturating_add(output_allowance(maxmemory))
     }
 
     /// Whether a value of this size would exceed `maxmemory` even if all keys were evicted.
@@ -106,7 +97,7 @@ impl Server {
     }
 }
 
-/// One connection's part of a sum of bytes, such as the unsent output, until this is dropped.
+/// One connection's part of the unsent output, until this is dropped.
 #[derive(Debug)]
 pub struct OutputShare {
     total: Arc<CachePadded<AtomicU64>>,
@@ -182,34 +173,14 @@ impl MemorySampler {
         OutputShare { total: Arc::clone(&self.unsent_output), bytes: 0 }
     }
 
-    /// An empty share of the large requests that the gateway has admitted.
-    #[must_use]
-    pub fn admitted_share(&self) -> OutputShare {
-        OutputShare { total: Arc::clone(&self.admitted), bytes: 0 }
-    }
-
     /// The bytes that wait for clients to read them.
     #[must_use]
     pub fn unsent_output(&self) -> u64 {
         self.unsent_output.load(Ordering::Relaxed)
     }
 
-    /// Whether the container has room for another large request of a gateway client.
-    #[must_use]
-    pub fn admits_request(&self) -> bool {
-        let admitted = self.admitted.load(Ordering::Relaxed).saturating_mul(ADMITTED_PART);
-        !(1..admitted).contains(&self.output_max.load(Ordering::Relaxed))
-    }
-
-    /// Sets the most unsent output for which the container has room.
-    pub fn limit_output(&self, bytes: Option<u64>) {
-        self.output_max.store(bytes.map_or(0, |bytes| bytes.max(1)), Ordering::Relaxed);
-    }
-
     pub(in crate::state) fn find_leaks(&self, leaks: &mut Leaks) {
-        let admitted = self.admitted.load(Ordering::Relaxed);
         leaks.expect_zero(Resource::Budget, "bytes of unsent output", self.unsent_output());
-        leaks.expect_zero(Resource::Budget, "bytes of admitted requests", admitted);
         leaks.expect_zero(Resource::Budget, "exempt snapshots", self.has_snapshot());
     }
 

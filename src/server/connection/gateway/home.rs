@@ -9,7 +9,7 @@ use crate::server::connection::LARGE_OUTPUT;
 use crate::state::ClientFlags;
 
 /// The most of the home session's output that the router gets at once.
-const PORTION: usize = 128 * 1024;
+const PIECE_MAX: usize = 128 * 1024;
 
 impl Gateway {
     /// Passes the router's requests to the home session. Returns whether there were any.
@@ -36,8 +36,10 @@ impl Gateway {
         home.runnable |=
             home.context.worker.borrow().server.acl.version() != home.session.client.user_version;
         // A wait must be able to end, because other clients may be queued behind it.
-        let may_run = self.home_output.is_none() || home.progress == Progress::Waiting;
-        if home.runnable && may_run && !home.is_held_up() {
+        let mut may_run = self.home_output.is_none() || home.progress == Progress::Waiting;
+        let wants_to_run = home.runnable && may_run && !home.is_held_up();
+        may_run &= !wants_to_run || home.may_run(cx);
+        if wants_to_run && may_run {
             if home.progress != Progress::Waiting {
                 home.session.client.set(ClientFlags::BLOCKED, false);
             }
@@ -51,7 +53,7 @@ impl Gateway {
             home.runnable = true;
             self.turn.must_repeat |= may_run;
         }
-        let is_readable = self.read_home();
+        let is_readable = self.read_home(cx);
         let is_closed = self.home.progress == Progress::Closing && self.home_output.is_none();
         if is_closed || !is_readable {
             self.router.fail(HOME, &LinkFailure::Ended, self.now());
@@ -61,7 +63,7 @@ impl Gateway {
 
     /// Passes on as much of the session's output as the router wants. Returns false if the router
     /// cannot read it.
-    fn read_home(&mut self) -> bool {
+    fn read_home(&mut self, cx: &Context<'_>) -> bool {
         let session = &mut self.home.session;
         let has_output =
             !(session.out().is_empty() || session.holds_output() || session.is_killed());
@@ -70,10 +72,12 @@ impl Gateway {
         }
         let now = self.now();
         let mut is_readable = true;
+        let piece_max = self.portion().min(PIECE_MAX);
+        let is_wanted = self.takes(cx, HOME);
         let Gateway { home, router, home_output, turn, .. } = self;
         if has_output {
             let out = home.session.out();
-            if home_output.is_none() && out.len() <= PORTION && router.wants(HOME) {
+            if home_output.is_none() && out.len() <= piece_max && is_wanted {
                 out.drain(|bytes| is_readable &= router.receive(HOME, bytes, now).is_ok());
             } else {
                 home_output.get_or_insert_default().take_from(out);
@@ -82,13 +86,15 @@ impl Gateway {
             turn.is_active = true;
         }
         turn.has_skipped_input |= home_output.is_some();
-        while let Some(queue) = home_output.as_mut().filter(|_| router.wants(HOME)) {
-            let len = queue.first().len().min(PORTION);
+        while self.home_output.is_some() && self.takes(cx, HOME) {
+            let Gateway { router, home_output, turn, .. } = self;
+            let Some(queue) = home_output else { break };
+            let len = queue.first().len().min(piece_max);
             is_readable &= router.receive(HOME, &queue.first()[..len], now).is_ok();
             queue.advance(len);
             home_output.take_if(|queue| queue.is_empty());
             turn.must_repeat = true;
-            if router.out.len() >= LARGE_OUTPUT {
+            if router.out.len() >= LARGE_OUTPUT.min(piece_max) {
                 break;
             }
         }

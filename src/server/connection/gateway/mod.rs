@@ -4,9 +4,9 @@
 //! It wraps an ordinary [`Connection`], which keeps the socket, the home session and the output
 //! limits. A gateway connection never moves to another worker.
 
+mod budget;
 pub(super) mod dial;
 mod home;
-mod intake;
 mod links;
 mod shared;
 
@@ -19,7 +19,6 @@ use std::time::Duration;
 
 use tokio::time::Sleep;
 
-use self::intake::Intake;
 use self::links::Transport;
 pub(in crate::server) use self::shared::Gateways;
 use super::{Connection, LARGE_OUTPUT, READ_AHEAD_MAX, Relayed, clients_cron, yield_to_others};
@@ -45,7 +44,6 @@ struct Gateway {
     /// Wakes the task at the router's deadline. Without one, it ends the wait of replies for
     /// others.
     timer: Option<(Option<Millis>, Pin<Box<Sleep>>)>,
-    intake: Intake,
     turn: Turn,
     is_write_postponed: bool,
     /// The connection counts in `gateway_waiting_clients`.
@@ -86,7 +84,6 @@ pub(in crate::server) fn spawn(mut home: Connection) {
         router,
         home_output: None,
         timer: None,
-        intake: Intake::default(),
         turn: Turn::default(),
         is_write_postponed: false,
         is_waiting: false,
@@ -109,7 +106,17 @@ impl Gateway {
         if self.home.suspended.is_some() {
             ready!(self.home.resume(cx));
         }
+        self.home.follow_account();
+        self.router.set_portion(self.portion());
+        let outcome = self.serve(cx);
+        self.settle();
+        outcome
+    }
+
+    #[inline]
+    fn serve(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         self.turn = Turn::default();
+        let had_full_socket = self.home.pending() >= self.portion();
         self.home.read_mail(cx);
         if self.home.context.gateways.is_isolated() || self.read_client(cx).is_none() {
             return Poll::Ready(());
@@ -127,7 +134,7 @@ impl Gateway {
         self.write_links(cx);
         // Postpone the write by one turn, as `Connection::postpones_write` does. Replies from a
         // trunk need not wait, because they arrive together. Large output must be counted at once.
-        let has_replies = self.turn.has_read && (1..LARGE_OUTPUT).contains(&self.router.out.len());
+        let has_replies = self.turn.has_read && self.has_small_output();
         self.is_write_postponed =
             has_replies && self.home_output.is_none() && !self.is_write_postponed;
         if self.is_write_postponed {
@@ -137,10 +144,17 @@ impl Gateway {
         if self.write_client(cx).is_none() || self.is_over() {
             return Poll::Ready(());
         }
+        self.turn.must_repeat |= had_full_socket && self.home.pending() < self.portion();
         match self.turn.needs_another() || (is_paused && !self.home.has_backpressure()) {
             true => yield_to_others(cx),
             false => Poll::Pending,
         }
+    }
+
+    /// Whether the router has output that may wait for more.
+    #[inline]
+    fn has_small_output(&self) -> bool {
+        (1..LARGE_OUTPUT.min(self.portion() / 2)).contains(&self.router.out.len())
     }
 
     /// Reads from the client, even while requests are in progress, to notice a disconnection.
@@ -148,7 +162,7 @@ impl Gateway {
     fn read_client(&mut self, cx: &mut Context<'_>) -> Option<()> {
         let has_enough = self.router.parser.buffered() > READ_AHEAD_MAX
             && (self.router.is_busy() || self.router.closure().is_some())
-            && !self.home.has_backpressure();
+            && !(self.home.has_backpressure() || self.home.is_stalled());
         self.turn.has_skipped_input |= has_enough;
         if self.home.ended || has_enough {
             return Some(());
@@ -191,7 +205,7 @@ impl Gateway {
             if !self.write_home() && !can_continue {
                 return Poll::Ready(());
             }
-            if self.router.out.len() >= LARGE_OUTPUT {
+            if self.router.out.len() >= LARGE_OUTPUT.min(self.portion()) {
                 break;
             }
         }
@@ -242,9 +256,6 @@ impl Gateway {
         drop(buffers);
         let output = router.held_bytes() + untaken;
         let input_capacity = router.input_bytes();
-        self.count_admitted(input_capacity);
-        let home = &mut self.home;
-        let router = &self.router;
         home.relayed = Relayed {
             input: router.parser.buffered(),
             input_capacity,
@@ -256,15 +267,17 @@ impl Gateway {
         home.publish_sizes();
         self.count_waiting(self.router.is_waiting());
         let has_output = output > 0 || self.home.pending() > 0;
-        (!(self.home.is_over_output_limit() || (has_output && self.has_too_much_output())))
-            .then_some(())
+        let is_over = self.home.is_over_output_limit()
+            || self.home.outgrows_account()
+            || (has_output && self.has_too_much_output());
+        (!is_over).then_some(())
     }
 
     /// Arms the timer if it is needed. Returns whether the output waits for further replies.
     fn waits_for_timer(&mut self, cx: &mut Context<'_>) -> bool {
-        let coalesces =
-            self.router.expects_replies() && (1..LARGE_OUTPUT).contains(&self.router.out.len());
-        let deadline = self.router.deadline();
+        let coalesces = self.router.expects_replies() && self.has_small_output();
+        // Under backpressure the router does not advance, so its deadline would stay in the past.
+        let deadline = self.router.deadline().filter(|_| !self.home.has_backpressure());
         self.timer.take_if(|timer| timer.0 != deadline || (deadline.is_none() && !coalesces));
         if self.timer.is_none() && (deadline.is_some() || coalesces) {
             let duration = deadline.map_or(COALESCE_MAX, |end| end.since(self.now()).to_duration());
@@ -333,6 +346,7 @@ impl Gateway {
             _ if self.has_left() => None,
             Some(Closure::LostLink) => Some(&stats.closed_lost_link),
             Some(Closure::PrimaryChanged) => Some(&stats.closed_primary_changed),
+            Some(Closure::CutOff) => Some(&stats.closed_isolated),
             Some(Closure::Ordinary) | None => None,
         };
         if let Some(counter) = counter {

@@ -3,6 +3,7 @@
 //! A link's write wakes the trunk's task, which runs after the worker's other ready tasks. So the
 //! requests or replies of many clients share one system call, without a timer.
 
+mod budget;
 pub(in crate::server) mod incoming;
 pub(super) mod outgoing;
 
@@ -15,6 +16,7 @@ use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
+use self::budget::TrunkBudget;
 use super::{WorkerContext, yield_to_others};
 use crate::config::Settings;
 use crate::gateway::trunk::{End, LinkId, Trunk};
@@ -22,6 +24,7 @@ use crate::server::net::Stream;
 
 /// The least time after which TCP gives up a peer that acknowledges nothing.
 const SILENCE_MIN: Duration = Duration::from_secs(10);
+const RECOUNT_EVERY: Duration = Duration::from_millis(100);
 
 type Shared = Rc<RefCell<Trunk>>;
 
@@ -56,6 +59,10 @@ impl TrunkLink {
         self.trunk.borrow_mut().abandon(self.id);
     }
 
+    pub fn has_ended(&self) -> bool {
+        self.trunk.borrow_mut().has_ended(self.id)
+    }
+
     pub fn is_abandoned(&self) -> bool {
         self.trunk.borrow_mut().is_abandoned(self.id)
     }
@@ -88,12 +95,22 @@ async fn drive(
 ) {
     let silence = silence_max(context.worker.borrow_mut().settings());
     drop(stream.keep_alive_within(silence).and_then(|()| stream.limit_retransmission(silence)));
+    let mut budget = TrunkBudget::default();
+    // Links take their bytes without waking this task, so it corrects its charge after a while.
+    let mut recount = tokio::time::interval(RECOUNT_EVERY);
+    recount.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let result = std::future::poll_fn(|cx| {
         trunk.borrow_mut().set_driver(cx.waker());
-        let is_drained = read(&mut stream, trunk, context, cx, &mut after_input)?;
+        let mut received = 0;
+        let is_drained = read(&mut stream, trunk, context, cx, |bytes| {
+            received += bytes;
+            after_input();
+        })?;
         context.replicate_before_replies();
         let mut trunk = trunk.borrow_mut();
+        budget.follow(&mut trunk, &stream, received);
         write(&mut stream, &mut trunk, cx)?;
+        while budget.settle(&trunk) && recount.poll_tick(cx).is_ready() {}
         match trunk.is_finished() {
             true => Poll::Ready(Ok(())),
             false if is_drained => Poll::Pending,
@@ -119,7 +136,7 @@ fn read(
     trunk: &Shared,
     context: &WorkerContext,
     cx: &mut Context<'_>,
-    after_input: &mut impl FnMut(),
+    mut after_input: impl FnMut(usize),
 ) -> io::Result<bool> {
     if trunk.borrow().is_lost() {
         return Err(io::Error::other("its node is marked as failing, or does not answer"));
@@ -135,7 +152,7 @@ fn read(
         }
         let received = trunk.borrow_mut().receive(buffer.filled());
         received.map_err(|violation| io::Error::new(io::ErrorKind::InvalidData, violation.0))?;
-        after_input();
+        after_input(buffer.filled().len());
     }
     Ok(false)
 }

@@ -29,7 +29,13 @@ const RELEASE_TIME: Millis = Millis(200);
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Observation {
     pub limit: u64,
-    pub resident: u64,
+    /// The memory below that limit that the kernel cannot reclaim.
+    pub used: u64,
+    /// The parts of `used` that are this process's anonymous pages, and that are outside it.
+    pub anonymous: u64,
+    pub others: u64,
+    /// How much further the hard limit is, if `limit` only makes the kernel slow the process.
+    pub to_hard_limit: u64,
     /// The bytes that a snapshot and the replication log hold.
     pub held: u64,
     /// The offset up to which the replication log has been released.
@@ -40,7 +46,23 @@ pub(super) struct Observation {
 
 impl Observation {
     pub fn room(&self) -> u64 {
-        (self.limit - self.limit / RESERVE).saturating_sub(self.resident)
+        (self.limit - self.limit / RESERVE).saturating_sub(self.used)
+    }
+
+    pub fn is_critical(&self) -> bool {
+        self.used.saturating_sub(self.to_hard_limit) > self.limit - self.limit / CRITICAL
+    }
+
+    /// Whether the kernel is about to kill the node, and closing clients that hold these bytes would
+    /// help. It would not against other processes in the cgroup.
+    pub fn is_endangered_by(&self, held_by_clients: u64) -> bool {
+        let in_kernel = self.others.min(2 * held_by_clients + self.limit / 8);
+        Observation { used: self.anonymous + in_kernel, ..*self }.is_critical()
+    }
+
+    /// The capacity of the memory account. Clients get a little even if others have left no room.
+    pub fn capacity(&self, charged: u64) -> u64 {
+        (self.room() + charged).max(2 * self.held_min())
     }
 
     /// The least memory for which a holder is dropped.
@@ -48,7 +70,7 @@ impl Observation {
         self.limit / HELD_MIN
     }
 
-    /// The amount from which held memory or unsent output is too much.
+    /// The amount from which held memory is too much.
     pub fn held_max(&self) -> u64 {
         self.room().max(self.held_min())
     }
@@ -77,7 +99,7 @@ impl Governor {
         let released = seen.log_start.saturating_sub(self.log_start);
         self.log_start = seen.log_start;
         let snapshot_left = self.follow_snapshot(now, seen);
-        let is_critical = seen.resident > seen.limit - seen.limit / CRITICAL;
+        let is_critical = seen.is_critical();
         let may_drop = self.dropped_at.is_none_or(|at| now.since(at) >= RELEASE_TIME);
         let drops_largest = is_critical && may_drop;
         if drops_largest {
@@ -140,12 +162,13 @@ mod tests {
             let held = self.captured + self.log.end - self.log.start;
             let seen = Observation {
                 limit: LIMIT,
-                resident: DATASET + held,
+                used: DATASET + held,
                 held,
                 log_start: self.log.start,
                 snapshot: is_copying.then_some((self.emitted, DATASET)),
+                ..Observation::default()
             };
-            self.peak = self.peak.max(seen.resident);
+            self.peak = self.peak.max(seen.used);
             let verdict = self.governor.step(self.now, &seen);
             let credit = verdict.write_rate.map(|rate| rate * TICK.0 / 1000 + verdict.released);
             let written = offered.min(credit.unwrap_or(u64::MAX));
@@ -201,7 +224,7 @@ mod tests {
     #[test]
     fn writers_are_not_slowed_for_little_memory() {
         for (held, is_slowed) in [(LIMIT / HELD_MIN, false), (LIMIT / HELD_MIN + 1, true)] {
-            let seen = Observation { limit: LIMIT, resident: LIMIT, held, ..Default::default() };
+            let seen = Observation { limit: LIMIT, used: LIMIT, held, ..Default::default() };
             assert_eq!(Governor::default().step(TICK, &seen).write_rate.is_some(), is_slowed);
         }
     }
@@ -222,7 +245,13 @@ mod tests {
         let mut governor = Governor::default();
         for (now, limit) in [(0, 1), (u64::MAX / 2, 1 << 62), (5, 1 << 62)] {
             let snapshot = Some((0, u64::MAX));
-            let seen = Observation { limit, resident: 0, held: u64::MAX, log_start: now, snapshot };
+            let seen = Observation {
+                limit,
+                held: u64::MAX,
+                log_start: now,
+                snapshot,
+                ..Default::default()
+            };
             assert!(governor.step(Millis(now), &seen).write_rate.is_some());
         }
     }

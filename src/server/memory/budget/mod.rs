@@ -1,6 +1,8 @@
-//! The memory budget: the `budget` thread, which keeps resident memory within the container's
-//! limit. [`governor`] decides, and this file measures and acts. Without a limit it does nothing.
+//! The memory budget: the `budget` thread, which keeps the node within the container's limit. This
+//! file measures. [`clients`] applies the result to clients' buffers, and [`governor`] to what
+//! snapshots and the replication log hold. Without a limit, the thread does nothing.
 
+mod clients;
 mod governor;
 mod load;
 
@@ -11,12 +13,15 @@ use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
+use self::clients::ClientBudget;
 use self::governor::{Governor, Observation, Verdict};
 pub(in crate::server) use self::load::{LoadBudget, StreamBudget};
+use super::cgroup::Usage;
 use super::resources::{self, ResidentSize};
 use crate::base::Millis;
 use crate::engine::unix_millis;
 use crate::replication::flow_control::FlowState;
+use crate::state::account::ACCOUNT;
 use crate::state::conditions::Condition;
 use crate::state::metrics::memory::Resources;
 use crate::state::replication::writer_queue::Credit;
@@ -59,28 +64,34 @@ impl BudgetThread {
 struct Driver {
     server: Arc<Server>,
     resident: ResidentSize,
+    usage: Usage,
+    clients: ClientBudget,
     governor: Governor,
     /// The start of the monotonic clock that the governor uses.
     started: Instant,
     stepped_at: Millis,
     purge_checked_at: Millis,
-    last_resident: u64,
+    last_used: u64,
     slows_writers: bool,
-    slows_readers: bool,
+    /// Memory outside this process has taken the room.
+    is_crowded: bool,
 }
 
 impl Driver {
     fn new(server: Arc<Server>) -> Driver {
+        let usage = Usage::open(&server.settings.load());
         Driver {
             server,
+            usage,
+            clients: ClientBudget::default(),
             resident: ResidentSize::open(),
             governor: Governor::default(),
             started: Instant::now(),
             stepped_at: Millis::ZERO,
             purge_checked_at: Millis::ZERO,
-            last_resident: 0,
+            last_used: 0,
             slows_writers: false,
-            slows_readers: false,
+            is_crowded: false,
         }
     }
 
@@ -88,47 +99,64 @@ impl Driver {
     fn step(&mut self) -> Duration {
         let now = Millis(self.started.elapsed().as_millis() as u64);
         let elapsed = now.since(std::mem::replace(&mut self.stepped_at, now));
-        let Some(limit) = self.server.settings.load().memory_base.cgroup_limit else {
+        let Some(limit) = self.server.settings.load().memory_base.budget_limit else {
             self.pace_writers(&Verdict::default(), elapsed, &Observation::default());
-            self.server.memory.limit_output(None);
+            self.report(&Observation::default());
+            ClientBudget::turn_off(&self.server, now);
             return OFF_INTERVAL;
         };
-        let mut seen = self.observe(limit);
-        if seen.room() < seen.held.max(limit / 8) && self.purge(now, seen.held_min()) {
-            seen = self.observe(limit);
+        let mut seen = self.observe(now, limit);
+        if seen.room() < seen.held.max(limit / 8) && self.purge(now, &seen) {
+            seen = self.observe(now, limit);
         }
+        self.report(&seen);
+        self.clients.step(&self.server, now, &seen, ACCOUNT.charged() as u64);
         let verdict = self.governor.step(now, &seen);
         let has_dropped = verdict.write_rate.is_some() && self.drop_stuck_replicas(&seen);
         self.pace_writers(&verdict, elapsed, &seen);
-        self.limit_output(&seen);
         if verdict.drops_largest && !has_dropped {
             self.drop_largest(&seen);
         }
-        let has_grown = seen.resident > std::mem::replace(&mut self.last_resident, seen.resident);
-        if has_grown || self.slows_writers { BUSY_INTERVAL } else { IDLE_INTERVAL }
+        let has_grown = seen.used > std::mem::replace(&mut self.last_used, seen.used);
+        let is_busy = has_grown || self.slows_writers || !ACCOUNT.balance().is_ample();
+        if is_busy { BUSY_INTERVAL } else { IDLE_INTERVAL }
     }
 
-    fn observe(&self, limit: u64) -> Observation {
+    fn observe(&mut self, now: Millis, limit: u64) -> Observation {
+        let resident = self.resident.read();
+        let anonymous = resident.saturating_sub(self.resident.of_files());
+        let headroom = self.usage.read(now, resident, self.server.clients.count() as u64);
+        let below = |limit: u64, measured: Option<u64>| match measured {
+            Some(headroom) => headroom.min(limit.saturating_sub(anonymous)),
+            None => limit.saturating_sub(resident),
+        };
+        let others = headroom.any.map_or(0, |free| limit.saturating_sub(free + anonymous));
+        let free = below(limit, headroom.any);
+        let hard_limit = self.server.settings.load().memory_base.cgroup_limit;
         let Server { log, keyspace, persistence, .. } = &*self.server;
         log.release_unneeded();
         let progress = &persistence.progress;
         let keys = (progress.keys_done.load(Relaxed), progress.keys_total.load(Relaxed));
         Observation {
             limit,
-            resident: self.resident.read(),
+            used: limit - free,
+            anonymous,
+            others,
+            to_hard_limit: below(hard_limit.unwrap_or(u64::MAX), headroom.hard)
+                .saturating_sub(free),
             held: log.beyond_backlog() + keyspace.snapshot_bytes(),
             log_start: log.first(),
             snapshot: keyspace.has_snapshot().then_some(keys),
         }
     }
 
-    /// Returns the allocator's free pages to the system, if they have at least `bytes_min`.
-    fn purge(&mut self, now: Millis, bytes_min: u64) -> bool {
-        if now.since(self.purge_checked_at) < PURGE_INTERVAL {
+    /// Returns the allocator's free pages to the system, if that is worthwhile.
+    fn purge(&mut self, now: Millis, seen: &Observation) -> bool {
+        if now.since(self.purge_checked_at) < PURGE_INTERVAL && seen.room() > 0 {
             return false;
         }
         self.purge_checked_at = now;
-        let is_worthwhile = resources::free_page_bytes() >= bytes_min / 2;
+        let is_worthwhile = resources::free_page_bytes() >= seen.held_min() / 2;
         if is_worthwhile {
             resources::purge();
         }
@@ -151,8 +179,8 @@ impl Driver {
         }
         if count > 0 {
             server.stats.budget.dropped_replicas.fetch_add(count as u64, Relaxed);
-            let Observation { resident, limit, .. } = *seen;
-            tracing::warn!(count, resident, limit, "memory budget: dropping stuck replicas");
+            let Observation { used, limit, .. } = *seen;
+            tracing::warn!(count, used, limit, "memory budget: dropping stuck replicas");
         }
         count > 0
     }
@@ -161,7 +189,7 @@ impl Driver {
         let server = &*self.server;
         let rate = verdict.write_rate;
         let was_slowing = std::mem::replace(&mut self.slows_writers, rate.is_some());
-        let Observation { resident, limit, held, .. } = *seen;
+        let Observation { used, limit, held, .. } = *seen;
         match (was_slowing, rate) {
             (false, None) => return,
             (false, Some(bytes_per_second)) => {
@@ -169,7 +197,7 @@ impl Driver {
                 tracing::warn!(
                     bytes_per_second,
                     held,
-                    resident,
+                    used,
                     limit,
                     "memory budget: slowing writers"
                 );
@@ -185,54 +213,50 @@ impl Driver {
         server.replication.writers.pace(&server.log, credit, unix_millis());
     }
 
-    fn limit_output(&mut self, seen: &Observation) {
-        let memory = &self.server.memory;
-        memory.limit_output(Some(seen.held_max()));
-        let unsent = memory.unsent_output();
-        let was_slowing = self.slows_readers;
-        self.slows_readers = unsent > seen.held_max() / if was_slowing { 2 } else { 1 };
-        if self.slows_readers && !was_slowing {
-            self.server.stats.budget.read_slowdowns.fetch_add(1, Relaxed);
-            tracing::warn!(unsent, "memory budget: delaying the requests of slow readers");
+    /// Publishes the usage, and warns once when memory outside the process has taken the room.
+    fn report(&mut self, seen: &Observation) {
+        let Observation { used, others, limit, .. } = *seen;
+        self.server.stats.budget.used.store(used, Relaxed);
+        self.server.stats.budget.used_by_others.store(others, Relaxed);
+        let was_crowded = self.is_crowded;
+        self.is_crowded = others > limit / 10 && (was_crowded || seen.room() == 0);
+        if self.is_crowded && !was_crowded {
+            tracing::warn!(
+                others,
+                used,
+                limit,
+                "memory budget: other processes in the cgroup, or sockets, have used up the room, \
+                 so large requests are slow"
+            );
         }
     }
 
-    /// Drops whichever holds the most memory: the snapshot, a replica or another client. The AOF
-    /// and the link to the primary are never dropped.
+    /// Drops whichever holds the most memory: the snapshot or a replica. The AOF is never dropped.
     fn drop_largest(&self, seen: &Observation) {
         let server = &*self.server;
         let stats = &self.server.stats.budget;
-        let exempt = ClientFlags::PRIMARY.union(ClientFlags::NO_EVICT);
         let is_eligible = |client: &ClientShared| {
             client.memory() > seen.held_min()
-                && !client.flags().intersects(exempt)
+                && client.flags().contains(ClientFlags::REPLICA)
+                && !client.flags().contains(ClientFlags::NO_EVICT)
                 && !client.is_killed()
         };
         let client = server.clients.filter(is_eligible).into_iter().max_by_key(|it| it.memory());
         let bytes = client.as_ref().map_or(seen.held_min(), |client| client.memory());
         let snapshot = server.keyspace.snapshot_bytes();
-        let Observation { resident, limit, .. } = *seen;
+        let Observation { used, limit, .. } = *seen;
         if snapshot > bytes && !server.conditions.load().contains(Condition::SHUTTING_DOWN) {
             stats.abandoned_snapshots.fetch_add(1, Relaxed);
-            tracing::warn!(
-                bytes = snapshot,
-                resident,
-                limit,
-                "memory budget: abandoning the snapshot"
-            );
+            tracing::warn!(bytes = snapshot, used, limit, "memory budget: abandoning the snapshot");
             server.keyspace.preempt_snapshot(&server.keyspace.keyspace_lock().exclusive());
         } else if let Some(client) = client {
-            let (counter, what) = match client.flags().contains(ClientFlags::REPLICA) {
-                true => (&stats.dropped_replicas, "replica"),
-                false => (&stats.closed_clients, "client"),
-            };
-            counter.fetch_add(1, Relaxed);
+            stats.dropped_replicas.fetch_add(1, Relaxed);
             tracing::warn!(
                 client = client.id,
                 bytes,
-                resident,
+                used,
                 limit,
-                "memory budget: dropping a {what}"
+                "memory budget: dropping a replica"
             );
             client.post(Mail::Kill);
         }
@@ -242,8 +266,9 @@ impl Driver {
 /// Whether the container has room for a second dataset, as large as `maxmemory` or the current one.
 pub(in crate::server) fn has_room_for_second_dataset(server: &Server) -> bool {
     let settings = server.settings.load();
-    let Some(limit) = settings.memory_base.cgroup_limit else { return true };
-    let Resources { allocated, rss: resident, .. } = server.memory.load();
-    Observation { limit, resident, ..Observation::default() }.room()
+    let Some(limit) = settings.memory_base.budget_limit else { return true };
+    let Resources { allocated, rss, .. } = server.memory.load();
+    let used = rss.max(server.stats.budget.used.load(Relaxed));
+    Observation { limit, used, ..Observation::default() }.room()
         >= allocated.max(settings.maxmemory)
 }

@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use crate::replication::WritePosition;
 use crate::resp::Value;
 use crate::spec::CmdError;
+use crate::state::account::{ACCOUNT, Charge};
 
 /// The capacity that an empty mailbox retains.
 const MAIL_KEPT: usize = 4;
@@ -62,6 +63,8 @@ pub(super) struct Mailbox {
 #[derive(Debug, Default)]
 struct Inner {
     mail: VecDeque<Mail>,
+    /// The capacity of `mail` during a burst.
+    charge: Charge,
     waker: Option<Waker>,
     /// The estimated memory of the eviction notices in `mail`.
     notices: u64,
@@ -83,8 +86,11 @@ impl Mailbox {
             if inner.closed {
                 return false;
             }
-            if inner.mail.len() == MAIL_KEPT {
+            if inner.mail.len() == inner.mail.capacity().max(MAIL_KEPT) {
                 inner.mail.reserve(MAIL_BURST - MAIL_KEPT);
+                if ACCOUNT.is_on() {
+                    inner.charge = Charge::new(inner.mail.capacity() * size_of::<Mail>());
+                }
             }
             inner.mail.push_back(mail);
             inner.notices += notices;
@@ -95,6 +101,10 @@ impl Mailbox {
             waker.wake();
         }
         true
+    }
+
+    pub fn wake(&self) {
+        self.inner.lock().waker.iter().for_each(Waker::wake_by_ref);
     }
 
     /// Moves the pending messages into `mail`, which must be empty, and registers `waker` for the
@@ -113,6 +123,7 @@ impl Mailbox {
         // Two buffers take turns, so that a message needs no allocation.
         std::mem::swap(&mut inner.mail, mail);
         inner.mail.shrink_to(MAIL_KEPT);
+        inner.charge = Charge::default();
         if inner.notices > 0 {
             self.collected_notices.fetch_add(std::mem::take(&mut inner.notices), Ordering::Relaxed);
         }
@@ -166,6 +177,7 @@ impl Mailbox {
         let mut inner = self.inner.lock();
         inner.closed = true;
         inner.waker = None;
-        inner.mail.clear();
+        inner.mail = VecDeque::new();
+        inner.charge = Charge::default();
     }
 }

@@ -24,6 +24,7 @@ use crate::cluster::security::proof::Exchange;
 use crate::config::Caller;
 use crate::replication::{Announced, SyncRequest, WritePosition};
 use crate::resp::Proto;
+use crate::state::account::Pace;
 
 /// The state of a connection that only its own thread accesses.
 #[derive(Debug)]
@@ -43,6 +44,8 @@ pub struct Client {
     pub unbatched: u8,
     /// The latest batch has restored a string, so `value-compression` treats it as an import.
     pub restores: bool,
+    /// The limits on the current turn, under a container's memory limit.
+    pub pace: Option<Pace>,
     /// The replication log position after this connection's latest write.
     pub logged_to: WritePosition,
     /// The log offset that must go to the replicas before the pending replies leave, or zero.
@@ -101,6 +104,7 @@ impl Client {
             flags,
             unbatched: 0,
             restores: false,
+            pace: None,
             logged_to: WritePosition::default(),
             reply_offset: 0,
             transaction: Transaction::default(),

@@ -43,6 +43,10 @@ pub struct ClientShared {
     pub query_capacity: AtomicU64,
     pub output_bytes: AtomicU64,
     pub output_chunks: AtomicU64,
+    /// The connection's charge to the memory account, or zero if it needs no review.
+    pub charged: AtomicU64,
+    /// The number of consecutive reviews for which the client has left its data unread or unsent.
+    pub stalled_reviews: AtomicU32,
     /// Requests queued since MULTI, and their bytes.
     pub queued: AtomicU64,
     pub queued_bytes: AtomicU64,
@@ -169,6 +173,8 @@ impl ClientShared {
             query_capacity: AtomicU64::new(0),
             output_bytes: AtomicU64::new(0),
             output_chunks: AtomicU64::new(0),
+            charged: AtomicU64::new(0),
+            stalled_reviews: AtomicU32::new(0),
             queued: AtomicU64::new(0),
             queued_bytes: AtomicU64::new(0),
             watched: AtomicU32::new(0),
@@ -270,6 +276,11 @@ impl ClientShared {
     /// Leaves a message and wakes the connection's task; a closed connection drops it.
     pub fn post(&self, mail: Mail) {
         self.mailbox.post(mail);
+    }
+
+    /// Wakes the connection's task without a message.
+    pub fn wake(&self) {
+        self.mailbox.wake();
     }
 
     /// Moves the messages that have arrived into `mail`, which is empty, and has `waker` woken by

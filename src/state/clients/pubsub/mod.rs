@@ -23,6 +23,7 @@ pub use self::subscriptions::{SubscriptionKind, Subscriptions};
 use crate::base::{CachePadded, Slot, glob};
 use crate::cluster::ClusterView;
 use crate::resp::{Encoder, Value};
+use crate::state::account::ACCOUNT;
 use crate::state::leaks::{Leaks, Resource};
 use crate::state::{ClientShared, Mail};
 
@@ -362,5 +363,5 @@ fn message(kind: &[u8], parts: &[&[u8]]) -> Arc<Value> {
     let mut out = Encoder::with_capacity(kind.len() + FRAMING + bytes);
     out.bulk(kind);
     parts.iter().for_each(|part| out.bulk(part));
-    Arc::new(Value::EncodedPush { len: 1 + parts.len(), elements: out.into_bytes().into() })
+    Arc::new(Value::EncodedPush { len: 1 + parts.len(), elements: ACCOUNT.share(out.into_bytes()) })
 }

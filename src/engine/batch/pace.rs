@@ -1,0 +1,104 @@
+//! The memory account's check before each request: see [`crate::state::account::Pace`].
+//!
+//! A reply's size is unknown until its request has run, so the check estimates it from the values
+//! of the request's keys. A request that needs admission releases its locks before it waits.
+
+use crate::commands::{Ctx, Retry};
+use crate::engine::plan::Step;
+use crate::keyspace::{Key, StrRef};
+use crate::spec::{Flags, Plan};
+use crate::state::account::SMALL_MAX;
+
+/// Whether the batch must end before this request, after `taken` others.
+#[inline]
+pub(super) fn ends_batch(
+    cx: &mut Ctx<'_>,
+    step: &Step<'_>,
+    keys: &[Key<'_>],
+    taken: usize,
+) -> bool {
+    let Some(pace) = &cx.client.pace else { return false };
+    (taken > 0 && pace.ends_turn(cx.out.len()))
+        || (!pace.is_admitted && must_wait(cx, step, keys, taken))
+}
+
+#[cold]
+fn must_wait(cx: &mut Ctx<'_>, step: &Step<'_>, keys: &[Key<'_>], taken: usize) -> bool {
+    let waits = may_copy_much(cx, step, &keys[step.first_key..step.routed_end]);
+    if let Some(pace) = cx.client.pace.as_mut().filter(|_| waits && taken == 0) {
+        pace.needs_admission = true;
+        cx.effects.retry = Some(Retry::Admitted);
+    }
+    waits
+}
+
+/// Whether the request's reply may hold more than a small amount of copied data.
+fn may_copy_much(cx: &Ctx<'_>, step: &Step<'_>, keys: &[Key<'_>]) -> bool {
+    let Some(command) = step.command.filter(|_| !step.queued && step.refusal.is_none()) else {
+        return false;
+    };
+    let is_fast = command.flags.contains(Flags::FAST);
+    if keys.is_empty() {
+        let reads_keys = step.flags.contains(Flags::READONLY) && !is_fast;
+        return reads_keys || command.spec.plan == Plan::Script;
+    }
+    // A fast command without a count returns at most one element for each argument.
+    let is_bounded = is_fast && command.count.is_none_or(|at| step.request.get(at).is_none());
+    let copied = keys.iter().filter_map(|key| cx.db.peek(key)).map(|entry| {
+        let bytes = entry.original_bytes();
+        match entry.string() {
+            _ if !is_bounded => bytes,
+            Some(StrRef::Big(_)) => 0,
+            _ => bytes.min((bytes / entry.elements().max(1)).saturating_mul(step.request.len())),
+        }
+    });
+    copied.sum::<usize>() > SMALL_MAX
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::testing::Local;
+    use crate::state::account::{Balance, Pace};
+
+    /// Runs one turn in a short account. Returns whether it has ended to wait for admission.
+    fn waits(local: &mut Local, requests: &str, is_admitted: bool) -> bool {
+        let balance = Balance { capacity: 1 << 40, charged: 1 << 40, clients: 1 };
+        local.session.client.pace = Some(Pace::new(balance, is_admitted));
+        local.session.parser().feed(format!("{requests}\r\n").as_bytes());
+        local.session.run(&mut local.worker);
+        local.session.needs_admission()
+    }
+
+    #[test]
+    fn only_requests_that_may_copy_much_wait_and_then_run_once() {
+        for (request, expected) in [
+            ("PING", false),
+            ("DBSIZE", false),
+            ("GET small", false),
+            ("GET shared", false),
+            ("LPOP list", false),
+            ("MULTI\r\nGET small\r\nEXEC", false),
+            ("HGET hash field", true),
+            ("MGET small small", true),
+            ("GETRANGE shared 0 -1", true),
+            ("LPOP list 100", true),
+            ("LRANGE list 0 -1", true),
+            ("KEYS *", true),
+            ("EVAL return 0", true),
+            ("MULTI\r\nLRANGE list 0 -1\r\nEXEC", true),
+        ] {
+            let mut local = Local::default();
+            for (key, len) in [("small", 16_000), ("shared", 1 << 20)] {
+                local.run(&["SET", key, &"v".repeat(len)]);
+            }
+            local.run(&["HSET", "hash", "field", &"v".repeat(SMALL_MAX + 1)]);
+            (0..100).for_each(|_| drop(local.run(&["RPUSH", "list", &"v".repeat(1000)])));
+            let requests = format!("INCR n\r\n{request}\r\nINCR n");
+            assert_eq!(waits(&mut local, &requests, false), expected, "{request}");
+            assert!(!waits(&mut local, "", true));
+            assert_eq!(local.feed(b"").len(), requests.lines().count(), "{request}");
+            local.check("GET n => \"2\"");
+        }
+    }
+}

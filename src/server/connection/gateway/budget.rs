@@ -1,0 +1,88 @@
+//! A gateway connection's part in [the memory account](crate::state::account).
+//!
+//! Large replies and messages pass through in portions, and their rest waits on their nodes. Only
+//! requests, and replies that must be merged, are collected here.
+
+use std::task::Context;
+
+use super::Gateway;
+use crate::server::connection::budget::shrink_if_needed;
+use crate::state::account::{Holding, SMALL_MAX};
+
+/// The gateway copies what it has collected: a request to its link, and a merged reply to its
+/// client. The copy is charged in advance.
+const COPIES: usize = 2;
+
+impl Gateway {
+    /// The account's portion, or `usize::MAX` without a limit.
+    #[inline]
+    pub(super) fn portion(&self) -> usize {
+        self.home.budget.as_ref().map_or(usize::MAX, |budget| budget.portion)
+    }
+
+    /// Reports the router's memory to the connection's budget.
+    #[inline]
+    fn count_relayed(&mut self) {
+        let Some(budget) = &mut self.home.budget else { return };
+        let router = &self.router;
+        let parser = &router.parser;
+        let collected = parser.collected() + router.queued_bytes() + router.held_bytes();
+        let input = router.input_bytes() - parser.capacity() + parser.resident();
+        let from_home = self.home_output.as_ref().map_or(0, |queue| queue.owned_bytes());
+        let output = router.held_bytes() + router.out.heap_bytes() + from_home;
+        // The home session queues a transaction once more.
+        let copies = (COPIES - 1) * collected + router.queued_bytes();
+        budget.relayed = Holding {
+            total: input + output + copies,
+            collected: COPIES * collected,
+            missing: COPIES * parser.missing(),
+        };
+    }
+
+    /// Whether the connection may read from its client. Behind a round, it reads only a little.
+    #[inline]
+    pub(super) fn may_read(&mut self, cx: &Context<'_>) -> bool {
+        if self.home.budget.is_none() {
+            return true;
+        }
+        if self.router.is_busy() && !self.home.is_stalled() {
+            let parser = &self.router.parser;
+            return parser.buffered() + parser.missing() < self.portion().max(SMALL_MAX);
+        }
+        self.count_relayed();
+        self.home.may_read(cx)
+    }
+
+    /// Whether the connection takes output from the link at this index now.
+    #[inline]
+    pub(super) fn takes(&mut self, cx: &Context<'_>, at: usize) -> bool {
+        if !self.router.wants(at) {
+            return false;
+        }
+        let has_room = self.home.budget.is_none() || self.has_room_for(cx, at);
+        if !has_room {
+            self.router.leave_unread(at, self.now());
+        }
+        has_room
+    }
+
+    fn has_room_for(&mut self, cx: &Context<'_>, at: usize) -> bool {
+        if self.home.pending() >= self.portion() && !self.home.prefers_replies() {
+            return false;
+        }
+        !self.router.would_hold(at) || {
+            self.count_relayed();
+            self.home.may_collect(cx)
+        }
+    }
+
+    /// Called before the task sleeps.
+    #[inline]
+    pub(super) fn settle(&mut self) {
+        if self.home.budget.is_some() {
+            shrink_if_needed(&mut self.router.parser, self.home.waits_for_room());
+            self.count_relayed();
+            self.home.settle_before_sleep();
+        }
+    }
+}

@@ -1,0 +1,153 @@
+//! The kernel's buffers of a socket, which count toward a container's memory limit. By default each
+//! of the two grows to several megabytes.
+//!
+//! A socket that rejects an option keeps its default, and the budget's samples then see its memory.
+
+use std::io;
+use std::os::fd::AsFd;
+use std::task::{Context, Poll, ready};
+
+use tokio::io::Interest;
+
+use super::Stream;
+use crate::server::process::{SocketQueue, is_writable, queued_bytes};
+
+/// The size of a new socket's receive buffer on Linux. It grows only while the process reads.
+const RECEIVE_DEFAULT: usize = 128 * 1024;
+/// The window that the handshake has promised to the peer. A smaller buffer would drop segments.
+const RECEIVE_MIN: usize = 64 * 1024;
+/// The bounds of the bytes that may be written between two measurements.
+const UNMEASURED_MIN: usize = 4 * 1024;
+const UNMEASURED_MAX: usize = 1 << 20;
+
+/// What is known of one socket's buffers.
+#[derive(Debug, Default)]
+pub(in crate::server) struct SocketBuffers {
+    /// The bytes in each direction at the latest measurement.
+    pub unsent: usize,
+    pub unread: usize,
+    /// The bytes that were written since `unsent` was measured.
+    written: usize,
+    /// The bytes that were read since the receive buffer's size was checked.
+    read: usize,
+    /// The limits that have been set, or zero.
+    send_limit: usize,
+    receive_limit: usize,
+}
+
+impl SocketBuffers {
+    /// How many of the `wanted` bytes may be written, so that about one portion stays unsent.
+    #[inline]
+    pub fn poll_room(
+        &mut self,
+        stream: &Stream,
+        cx: &mut Context<'_>,
+        (wanted, portion): (usize, usize),
+    ) -> Poll<usize> {
+        if self.unsent + self.written + wanted.min(portion / 2) > portion {
+            self.measure_unsent(stream, portion);
+            if self.unsent > portion / 2 {
+                self.limit_unsent(stream, portion);
+                ready!(stream.poll_writable(cx));
+            }
+        }
+        Poll::Ready(portion.saturating_sub(self.unsent + self.written).max(portion / 2).min(wanted))
+    }
+
+    #[inline]
+    pub fn note_written(&mut self, bytes: usize) {
+        self.written += bytes;
+    }
+
+    /// Measures the unsent bytes if enough has been written to matter.
+    #[inline]
+    pub fn after_writes(&mut self, stream: &Stream, portion: usize) {
+        if self.written >= (portion / 4).clamp(UNMEASURED_MIN, UNMEASURED_MAX) {
+            self.measure_unsent(stream, portion);
+        }
+    }
+
+    #[cold]
+    pub fn measure_unsent(&mut self, stream: &Stream, portion: usize) {
+        let queue = stream.tcp().map_or(SocketQueue::Undelivered, |_| SocketQueue::Unsent);
+        self.unsent = queued_bytes(stream.options().as_fd(), queue);
+        self.written = 0;
+        if self.send_limit > 0 {
+            self.limit_unsent(stream, portion);
+        }
+    }
+
+    #[cold]
+    pub fn measure_unread(&mut self, stream: &Stream) {
+        self.unread = queued_bytes(stream.options().as_fd(), SocketQueue::Unread);
+    }
+
+    /// Makes the socket take about `bytes`, and count as writable below half of that. TCP may add a
+    /// segment of 64 KiB, which is why [`SocketBuffers::poll_room`] limits each write too.
+    pub fn limit_unsent(&mut self, stream: &Stream, bytes: usize) {
+        if std::mem::replace(&mut self.send_limit, bytes) == bytes {
+            return;
+        }
+        let bytes = bytes.min(1 << 30);
+        match stream.tcp() {
+            #[cfg(target_os = "linux")]
+            Some(_) => drop(stream.options().set_tcp_notsent_lowat(bytes as u32)),
+            _ => drop(stream.options().set_send_buffer_size(bytes)),
+        }
+    }
+
+    /// Keeps the receive buffer within `limit`, after a read of `bytes`. TCP cannot take back a
+    /// window, so this must happen before the process stops reading.
+    #[inline]
+    pub fn note_read(&mut self, stream: &Stream, bytes: usize, limit: usize) {
+        let limit = limit.max(RECEIVE_MIN);
+        self.read += bytes;
+        self.unread = 0;
+        let may_be_larger = limit < RECEIVE_DEFAULT || self.read >= limit / 4;
+        if may_be_larger && limit != self.receive_limit {
+            self.limit_unread(stream, limit);
+        }
+    }
+
+    #[cold]
+    fn limit_unread(&mut self, stream: &Stream, limit: usize) {
+        self.read = 0;
+        let socket = stream.options();
+        // Setting a size ends the kernel's own tuning, so a buffer that is small enough stays.
+        if self.receive_limit > 0 || socket.recv_buffer_size().is_ok_and(|size| size >= limit) {
+            self.receive_limit = limit;
+            // A window below the segment size stalls the peer. Loopback has segments of up to 64 KiB.
+            let has_huge_segments = socket.tcp_mss().is_ok_and(|it| it as usize > RECEIVE_MIN / 4);
+            let size = if has_huge_segments { limit.max(2 * RECEIVE_DEFAULT) } else { limit };
+            // Linux doubles the value.
+            drop(socket.set_recv_buffer_size(size.min(1 << 30) / 2));
+        }
+    }
+}
+
+impl Stream {
+    /// Ready if the kernel reports the socket as writable. The runtime alone would assume that until
+    /// a write has failed.
+    fn poll_writable(&self, cx: &mut Context<'_>) -> Poll<()> {
+        let check = || match is_writable(self.options().as_fd()) {
+            true => Ok(()),
+            false => Err(io::Error::from(io::ErrorKind::WouldBlock)),
+        };
+        loop {
+            let is_ready = match (self, self.tcp()) {
+                (Stream::Unix(it), _) => {
+                    ready!(it.poll_write_ready(cx)).is_err()
+                        || it.try_io(Interest::WRITABLE, check).is_ok()
+                }
+                (_, Some(it)) => {
+                    ready!(it.poll_write_ready(cx)).is_err()
+                        || it.try_io(Interest::WRITABLE, check).is_ok()
+                }
+                (_, None) => true,
+            };
+            if is_ready {
+                return Poll::Ready(());
+            }
+        }
+    }
+}

@@ -1,0 +1,165 @@
+//! One connection's admission: how far its large data may grow, and its place in the queue.
+
+use std::task::Waker;
+
+use parking_lot::Mutex;
+
+use super::queue::{Queue, Ticket};
+use super::{ACCOUNT, Balance, SMALL_MAX};
+
+/// The bounds of the bytes that one admission reserves. A larger request is admitted in steps, so
+/// a client that only announces a huge value delays no other.
+const RESERVED_MIN: usize = 64 * 1024;
+const RESERVED_MAX: usize = 2 << 20;
+
+/// The memory of a connection, in bytes.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Holding {
+    /// All its buffers, except values that it shares with the dataset or with other clients.
+    pub total: usize,
+    /// The data that is of no use until it is whole: requests, a transaction, replies to merge.
+    pub collected: usize,
+    /// What is known to be missing from that data.
+    pub missing: usize,
+}
+
+impl Holding {
+    #[inline]
+    #[must_use]
+    pub fn is_small(self) -> bool {
+        self.collected + self.missing <= SMALL_MAX
+    }
+}
+
+/// The large work for which a connection has asked for admission.
+#[derive(Debug)]
+struct Work {
+    ticket: Ticket,
+    /// [`Holding::total`] at the start, at its highest and at present, and the sum of its decreases.
+    base: usize,
+    peak: usize,
+    total: usize,
+    released: usize,
+    /// The latest [`Holding::collected`].
+    collected: usize,
+    /// The size to which that may grow, or zero.
+    allowed: usize,
+    /// The size that it was expected to reach. A larger announcement needs a new admission.
+    expected: usize,
+    /// The queue may know the ticket.
+    has_entered: bool,
+    is_waiting: bool,
+}
+
+#[derive(Debug)]
+pub struct Admission<'a> {
+    queue: &'a Mutex<Queue>,
+    work: Option<Work>,
+}
+
+impl Default for Admission<'_> {
+    fn default() -> Self {
+        Admission::new(&ACCOUNT.queue)
+    }
+}
+
+impl<'a> Admission<'a> {
+    pub(super) fn new(queue: &'a Mutex<Queue>) -> Admission<'a> {
+        Admission { queue, work: None }
+    }
+
+    #[inline]
+    #[must_use]
+    pub fn has_work(&self) -> bool {
+        self.work.is_some()
+    }
+
+    #[inline]
+    #[must_use]
+    pub fn is_waiting(&self) -> bool {
+        self.work.as_ref().is_some_and(|work| work.is_waiting)
+    }
+
+    /// Whether the connection may collect more data without asking.
+    #[inline]
+    #[must_use]
+    pub fn covers(&self, held: Holding) -> bool {
+        let is_reserved = |work: &Work| {
+            held.collected < work.allowed && held.collected + held.missing <= work.expected
+        };
+        held.is_small() || self.work.as_ref().is_some_and(is_reserved)
+    }
+
+    /// Asks for admission. If it is not granted, `waker` reports when to ask again. `ticket` is the
+    /// time and the client's ID.
+    pub fn ask(&mut self, held: Holding, balance: Balance, ticket: Ticket, waker: &Waker) -> bool {
+        let work = self.work.get_or_insert(Work {
+            ticket,
+            base: held.total,
+            peak: held.total,
+            total: held.total,
+            released: 0,
+            collected: held.collected,
+            allowed: 0,
+            expected: 0,
+            has_entered: false,
+            is_waiting: false,
+        });
+        if std::mem::replace(&mut work.has_entered, balance.is_short()) && !balance.is_short() {
+            self.queue.lock().leave(work.ticket);
+        }
+        work.is_waiting = balance.is_short() && !self.queue.lock().enter(work.ticket, waker);
+        !work.is_waiting
+    }
+
+    /// Reserves room for more data, after [`Admission::ask`] has succeeded.
+    pub fn reserve(&mut self, held: Holding) {
+        if let Some(work) = &mut self.work {
+            work.collected = held.collected;
+            // A further small amount covers the arguments behind a large one.
+            let wanted = (held.missing + SMALL_MAX).clamp(RESERVED_MIN, RESERVED_MAX);
+            work.allowed = held.collected + wanted;
+            work.expected = held.collected + wanted.max(held.missing);
+        }
+    }
+
+    /// Gives up the reserved room, because no data arrives. The connection may still read once.
+    pub fn cancel_reservation(&mut self) {
+        if let Some(work) = &mut self.work {
+            work.allowed = work.allowed.min(work.collected + 1);
+        }
+    }
+
+    /// Follows the connection's memory, and returns the bytes that are reserved in addition.
+    /// `wants_to_run` means that a request with a large reply has yet to run.
+    #[inline]
+    pub fn follow(&mut self, held: Holding, wants_to_run: bool) -> usize {
+        let Some(work) = &mut self.work else { return 0 };
+        if held.is_small() || held.collected < work.collected {
+            work.allowed = 0;
+        }
+        work.collected = held.collected;
+        work.peak = work.peak.max(held.total);
+        work.is_waiting &= wants_to_run || !held.is_small();
+        let reserved = work.allowed.saturating_sub(held.collected);
+        work.released += std::mem::replace(&mut work.total, held.total).saturating_sub(held.total);
+        // An endless pipeline may never return to its base, and must not keep its place for ever.
+        let has_released = held.total <= work.base + SMALL_MAX || work.released >= 2 * work.peak;
+        if has_released && work.allowed == 0 && !work.is_waiting {
+            self.finish();
+        }
+        reserved
+    }
+
+    fn finish(&mut self) {
+        if let Some(work) = self.work.take().filter(|work| work.has_entered) {
+            self.queue.lock().leave(work.ticket);
+        }
+    }
+}
+
+impl Drop for Admission<'_> {
+    fn drop(&mut self) {
+        self.finish();
+    }
+}

@@ -1,0 +1,252 @@
+//! The memory account: the owner of the room below the container's limit.
+//!
+//! Every buffer that grows with the number of clients or the size of their data is *charged* to the
+//! account at once. The `budget` thread corrects the account's *capacity* from the kernel's figures.
+//! Connections follow two rules:
+//!
+//! - Data that can move in pieces, such as a reply on its way to a socket, moves in *portions* that
+//!   shrink as the account fills. It never waits for the account, so output always drains.
+//! - Data that must be whole, such as a request, needs *admission* unless it is small. While the
+//!   account is *short*, connections wait in a [`queue`], and one at a time may overdraw.
+//!
+//! Without a limit the account is off, and nothing is charged.
+
+mod admission;
+mod queue;
+
+use std::cell::Cell;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicIsize, AtomicU64, AtomicUsize};
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+
+pub use self::admission::{Admission, Holding};
+use self::queue::Queue;
+use crate::base::{CachePadded, Millis};
+use crate::resp::encoder::SHARED_PUSH_MIN;
+
+/// A request or reply up to this size needs no admission. It exceeds one read of 16 KiB.
+pub const SMALL_MAX: usize = 20 * 1024;
+/// The smallest portion. A stalled connection holds about three portions.
+pub const PORTION_MIN: usize = 4 * 1024;
+/// An empty account has a portion of `1 / PORTIONS` of its capacity.
+const PORTIONS: usize = 256;
+/// The portion halves this many times as the account fills.
+const HALVINGS: usize = 8;
+/// It stops shrinking once every client could take this many portions from what is left.
+const PORTIONS_PER_CLIENT: usize = 6;
+/// A worker reports its connections' charges once they have changed by this much in all.
+const UNREPORTED_MAX: usize = 128 * 1024;
+
+/// The account of this process, since the limit applies to the process.
+pub static ACCOUNT: Account = Account {
+    capacity: AtomicUsize::new(0),
+    clients: AtomicUsize::new(0),
+    receive_buffer: AtomicUsize::new(usize::MAX),
+    refuses_clients: AtomicBool::new(false),
+    reviews: AtomicU64::new(0),
+    charged: CachePadded(AtomicIsize::new(0)),
+    queue: CachePadded(Mutex::new(Queue::new())),
+};
+
+thread_local! {
+    static UNREPORTED: Cell<isize> = const { Cell::new(0) };
+}
+
+#[derive(Debug)]
+pub struct Account {
+    /// Zero without a limit.
+    capacity: AtomicUsize,
+    clients: AtomicUsize,
+    /// The most bytes that the kernel may buffer for one client's input.
+    pub receive_buffer: AtomicUsize,
+    /// The connections themselves have taken the last of the room.
+    pub refuses_clients: AtomicBool,
+    /// Increases whenever connections must measure their sockets and their progress again.
+    pub reviews: AtomicU64,
+    /// The sum of all [`Charge`]s, apart from what workers have not reported. It can be negative.
+    charged: CachePadded<AtomicIsize>,
+    queue: CachePadded<Mutex<Queue>>,
+}
+
+impl Account {
+    #[inline]
+    #[must_use]
+    pub fn is_on(&self) -> bool {
+        self.capacity.load(Relaxed) > 0
+    }
+
+    #[inline]
+    #[must_use]
+    pub fn charged(&self) -> usize {
+        self.charged.load(Relaxed).max(0).cast_unsigned()
+    }
+
+    #[inline]
+    #[must_use]
+    pub fn balance(&self) -> Balance {
+        let capacity = self.capacity.load(Relaxed);
+        Balance {
+            capacity: if capacity > 0 { capacity } else { usize::MAX },
+            charged: self.charged(),
+            clients: self.clients.load(Relaxed),
+        }
+    }
+
+    /// Sets the capacity, or turns the account off. Passes on an overdraft that is not being used.
+    pub fn correct(&self, capacity: Option<usize>, now: Millis) {
+        self.capacity.store(capacity.map_or(0, |bytes| bytes.max(1)), Relaxed);
+        self.clients.store(super::ClientShared::existing(), Relaxed);
+        self.queue.lock().tick(now, self.balance());
+    }
+
+    /// The number of connections that wait for admission.
+    #[must_use]
+    pub fn waiting(&self) -> usize {
+        self.queue.lock().waiting()
+    }
+
+    /// Reports the rest of the calling worker's charges.
+    pub fn report(&self) {
+        let change = UNREPORTED.take();
+        if change != 0 {
+            self.charged.fetch_add(change, Relaxed);
+        }
+    }
+
+    /// Makes a buffer that many connections will share. It is charged once, until the last of them
+    /// has sent it. Each connection copies a short one, and is charged for its copy.
+    #[must_use]
+    pub fn share(&self, bytes: Vec<u8>) -> Bytes {
+        struct Charged {
+            bytes: Vec<u8>,
+            _charge: Charge,
+        }
+        impl AsRef<[u8]> for Charged {
+            fn as_ref(&self) -> &[u8] {
+                &self.bytes
+            }
+        }
+        if bytes.len() < SHARED_PUSH_MIN || !self.is_on() {
+            return bytes.into();
+        }
+        Bytes::from_owner(Charged { _charge: Charge::new(bytes.capacity()), bytes })
+    }
+}
+
+/// The state of the account at one moment.
+#[derive(Clone, Copy, Debug)]
+pub struct Balance {
+    /// What is charged, plus the room that is left.
+    pub capacity: usize,
+    pub charged: usize,
+    /// The number of connections, including other nodes' gateway links.
+    pub clients: usize,
+}
+
+impl Balance {
+    /// Whether more is charged than is left. The other half is for admitted work to finish in.
+    #[inline]
+    #[must_use]
+    pub fn is_short(self) -> bool {
+        self.charged > self.capacity / 2
+    }
+
+    /// Whether three quarters are charged. The last one is a margin for the allocator's waste.
+    #[inline]
+    #[must_use]
+    pub fn is_exhausted(self) -> bool {
+        self.charged >= self.capacity - self.capacity / 4
+    }
+
+    /// Whether so little is charged that portions have their full size.
+    #[inline]
+    #[must_use]
+    pub fn is_ample(self) -> bool {
+        self.charged <= self.capacity / HALVINGS
+    }
+
+    /// The most bytes that a connection may put into each buffer on its data's way: a power of two.
+    #[inline]
+    #[must_use]
+    pub fn portion(self) -> usize {
+        let mut bytes = self.capacity / PORTIONS;
+        if !self.is_ample() {
+            let halvings = self.charged / self.capacity.div_ceil(HALVINGS);
+            let left = self.capacity.saturating_sub(self.charged);
+            let safe_for_all = left / (PORTIONS_PER_CLIENT * self.clients.max(1));
+            bytes = safe_for_all.clamp(bytes >> halvings.min(usize::BITS as usize - 1), bytes);
+        }
+        1 << bytes.max(PORTION_MIN).ilog2()
+    }
+}
+
+/// Bytes that are charged to the account until this is dropped.
+#[derive(Debug, Default)]
+pub struct Charge(usize);
+
+impl Charge {
+    #[must_use]
+    pub fn new(bytes: usize) -> Charge {
+        ACCOUNT.charged.fetch_add(bytes.cast_signed(), Relaxed);
+        Charge(bytes)
+    }
+
+    /// Changes the charge. Only a worker may call this: small changes stay in its own memory until
+    /// it calls [`Account::report`].
+    #[inline]
+    pub fn set(&mut self, bytes: usize) {
+        let change = bytes.wrapping_sub(std::mem::replace(&mut self.0, bytes)).cast_signed();
+        let unreported = UNREPORTED.get() + change;
+        UNREPORTED.set(unreported);
+        if unreported.unsigned_abs() >= UNREPORTED_MAX {
+            ACCOUNT.report();
+        }
+    }
+}
+
+impl Drop for Charge {
+    #[inline]
+    fn drop(&mut self) {
+        if self.0 > 0 {
+            ACCOUNT.charged.fetch_sub(self.0.cast_signed(), Relaxed);
+        }
+    }
+}
+
+/// The account's limits on one turn of a session.
+#[derive(Clone, Copy, Debug)]
+pub struct Pace {
+    /// The turn ends once it has this much output.
+    pub portion: usize,
+    /// It also ends once this much is charged, because its requests may push to other clients.
+    charged_max: usize,
+    /// Requests may run even if their replies may be large.
+    pub is_admitted: bool,
+    /// The turn has ended before such a request.
+    pub needs_admission: bool,
+}
+
+impl Pace {
+    #[inline]
+    #[must_use]
+    pub fn new(balance: Balance, is_admitted: bool) -> Pace {
+        let portion = balance.portion();
+        Pace {
+            portion,
+            charged_max: (balance.capacity / 2).max(balance.charged + portion),
+            is_admitted: is_admitted || !balance.is_short(),
+            needs_admission: false,
+        }
+    }
+
+    #[inline]
+    #[must_use]
+    pub fn ends_turn(&self, output: usize) -> bool {
+        output >= self.portion || ACCOUNT.charged() > self.charged_max
+    }
+}
+
+#[cfg(test)]
+mod tests;

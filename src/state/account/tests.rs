@@ -1,0 +1,130 @@
+//! A simulator of clients that send large requests, and tests of portions and of the queue.
+
+use std::sync::Arc;
+use std::task::{Wake, Waker};
+
+use super::queue::{UNUSED_MAX, UNUSED_MAX_IF_EXHAUSTED};
+use super::*;
+use crate::base::Rng;
+
+const MB: usize = 1 << 20;
+const CAPACITY: usize = 32 * MB;
+const REQUEST_MAX: usize = 4 * MB;
+const READ: usize = 16 * 1024;
+
+#[derive(Default)]
+struct Sleep(AtomicBool);
+
+impl Wake for Sleep {
+    fn wake(self: Arc<Self>) {
+        self.0.store(false, Relaxed);
+    }
+}
+
+/// A connection that runs only when it is woken, so that a lost wake-up stops it.
+struct Sender<'a> {
+    id: u64,
+    admission: Admission<'a>,
+    sleep: Arc<Sleep>,
+    size: usize,
+    /// It sends one value, rather than a transaction of unknown size.
+    announces: bool,
+    /// The client stops for good after this many bytes.
+    stops_at: usize,
+    collected: usize,
+    charged: usize,
+}
+
+impl Sender<'_> {
+    fn holding(&self) -> Holding {
+        let is_known = self.announces && self.collected > 0;
+        let missing = if is_known { self.size - self.collected } else { 0 };
+        Holding { total: self.collected, collected: self.collected, missing }
+    }
+
+    fn is_done(&self) -> bool {
+        self.size == 0 || self.collected >= self.stops_at
+    }
+
+    fn read(&mut self, now: Millis, balance: Balance) {
+        let held = self.holding();
+        if !self.admission.covers(held) {
+            let waker = Waker::from(Arc::clone(&self.sleep));
+            if !self.admission.ask(held, balance, (now, self.id), &waker) {
+                return self.sleep.0.store(true, Relaxed);
+            }
+            self.admission.reserve(held);
+        }
+        self.collected += READ;
+        if self.collected >= self.size {
+            (self.collected, self.size) = (0, 0);
+        }
+        if self.collected >= self.stops_at {
+            self.admission.cancel_reservation();
+        }
+        self.charged = self.collected + self.admission.follow(self.holding(), false);
+    }
+}
+
+#[test]
+fn all_requests_finish_within_the_capacity_beside_clients_that_stop() {
+    for seed in 0..8 {
+        let mut rng = Rng::from_seed(seed);
+        let queue = Mutex::new(Queue::new());
+        let mut senders: Vec<_> = (0..60)
+            .map(|id| Sender {
+                id,
+                admission: Admission::new(&queue),
+                sleep: Arc::default(),
+                size: 1 + rng.index(REQUEST_MAX),
+                announces: rng.below(7) < seed,
+                stops_at: if id % 10 == 0 { MB / 2 } else { usize::MAX },
+                collected: 0,
+                charged: 0,
+            })
+            .collect();
+        let mut balance = Balance { capacity: CAPACITY, charged: 0, clients: 60 };
+        let mut now = Millis::ZERO;
+        while !senders.iter().all(Sender::is_done) {
+            assert!(now < Millis(20_000), "seed {seed}: requests wait for ever");
+            for sender in &mut senders {
+                if !sender.is_done() && !sender.sleep.0.load(Relaxed) {
+                    let others = balance.charged - sender.charged;
+                    sender.read(now, balance);
+                    balance.charged = others + sender.charged;
+                    assert!(balance.charged <= CAPACITY + REQUEST_MAX, "seed {seed}");
+                }
+            }
+            now = now + Millis(1);
+            queue.lock().tick(now, balance);
+        }
+        assert_eq!(queue.lock().waiting(), 0);
+    }
+}
+
+#[test]
+fn unused_overdraft_passes_to_the_oldest_ticket() {
+    for (charged, wait) in [(24 * MB - 1, UNUSED_MAX), (24 * MB, UNUSED_MAX_IF_EXHAUSTED)] {
+        let balance = Balance { capacity: CAPACITY, charged, clients: 3 };
+        let mut queue = Queue::new();
+        let enter =
+            |queue: &mut Queue| [5, 3, 2].map(|at| queue.enter((Millis(at), 0), Waker::noop()));
+        assert_eq!(enter(&mut queue), [true, false, false]);
+        queue.tick(Millis(1), balance);
+        queue.tick(wait, balance);
+        assert_eq!(queue.waiting(), 2);
+        queue.tick(wait + Millis(1), balance);
+        assert_eq!(enter(&mut queue), [false, false, true]);
+    }
+}
+
+#[test]
+fn portions_leave_room_for_a_thousand_stalled_readers() {
+    for capacity in [CAPACITY, 1024 * MB] {
+        let mut balance = Balance { capacity, charged: 0, clients: 1000 };
+        assert_eq!(balance.portion(), capacity / PORTIONS);
+        (0..1000).for_each(|_| balance.charged += 3 * balance.portion());
+        assert!(balance.charged < capacity, "{balance:?}");
+    }
+    assert_eq!(Balance { capacity: 1, charged: usize::MAX, clients: 0 }.portion(), PORTION_MIN);
+}

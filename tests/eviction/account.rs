@@ -1,0 +1,253 @@
+//! The memory account: clients' buffers keep to the container's limit, on every path of a request.
+
+use std::fs;
+
+use support::shards::info_number;
+use support::{Client, TestServer, Value, encode, eventually, gateway};
+use tempfile::TempDir;
+
+use super::MIB;
+
+/// The room that an empty node gets below its limit.
+const ROOM: u64 = 56 * MIB;
+const VALUE_LEN: usize = 1_000_000;
+/// Together, their values have twice the size of the room.
+const CLIENTS: usize = 120;
+
+/// Three primaries under one limit. The first has the keys with the tag `{b}`, and all channels.
+struct Cache {
+    nodes: Vec<TestServer>,
+    cgroup: TempDir,
+    limit: u64,
+}
+
+impl Cache {
+    fn start() -> Cache {
+        let cgroup = tempfile::tempdir().expect("a directory");
+        let dir = cgroup.path().display().to_string();
+        let directives =
+            ["--cgroup-dir", &dir, "--worker-threads", "2", "--cluster-node-timeout", "15000"];
+        let nodes = gateway::primaries(&directives).nodes;
+        let limit = nodes[0].resident_bytes() + ROOM;
+        fs::write(cgroup.path().join("memory.max"), limit.to_string()).expect("written");
+        let mut client = gateway::client(&nodes[0]);
+        for key in ["{b}value", "{a}value"] {
+            assert!(client.call(&["SET", key, &value()]).is_ok());
+        }
+        assert!(client.call(&["SET", "{b}small", &value()[..16_000]]).is_ok());
+        assert_eq!(client.call(&["RPUSH", "{b}list", &value()]), Value::Int(1));
+        for node in &nodes {
+            eventually("it has the limit", || info_number(node, "cgroup_memory_limit") == limit);
+            eventually("its budget is on", || info_number(node, "memory_budget_used") > 0);
+        }
+        Cache { nodes, cgroup, limit }
+    }
+
+    /// The first primary's own port, its gateway, and another node's gateway.
+    fn ports(&self) -> [u16; 3] {
+        [self.nodes[0].port(), gateway::port(&self.nodes[0]), gateway::port(&self.nodes[1])]
+    }
+
+    fn total(&self, field: &str) -> u64 {
+        self.nodes.iter().map(|node| info_number(node, field)).sum()
+    }
+
+    #[track_caller]
+    fn check_peaks(&self, case: &str) {
+        for (index, peak) in self.nodes.iter().map(TestServer::peak_resident_bytes).enumerate() {
+            assert!(
+                peak <= self.limit,
+                "{case}: node {index} has reached {peak} of {}",
+                self.limit
+            );
+        }
+    }
+}
+
+/// A value in which a lost or repeated piece shows.
+fn value() -> String {
+    (0..VALUE_LEN / 1000).map(|piece| format!("{piece:1000}")).collect::<Vec<_>>().concat()
+}
+
+fn ok() -> Value {
+    Value::Simple("OK".into())
+}
+
+fn bulk(text: &str) -> Value {
+    Value::Bulk(text.as_bytes().to_vec())
+}
+
+fn connect(port: u16, count: usize) -> Vec<Client> {
+    (0..count).map(|_| Client::connect(port)).collect()
+}
+
+/// Has all clients send `requests` and read `replies`, side by side.
+fn exchange(clients: &mut [Client], requests: &[u8], replies: &[Value]) {
+    std::thread::scope(|scope| {
+        for client in clients {
+            scope.spawn(move || {
+                client.send(requests).expect("sent");
+                replies.iter().for_each(|reply| assert!(client.read().expect("a reply") == *reply));
+            });
+        }
+    });
+}
+
+/// The bytes that the kernel holds for the clients of a port.
+fn unsent_in_sockets(port: u16) -> u64 {
+    let table = fs::read_to_string("/proc/net/tcp").expect("the table of sockets");
+    let rows = table.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
+    rows.filter(|row| row[1].ends_with(&format!(":{port:04X}")))
+        .map(|row| u64::from_str_radix(&row[4][..8], 16).expect("a length"))
+        .sum()
+}
+
+#[test]
+#[ignore = "slow"]
+fn prompt_readers_of_large_replies_are_delayed_and_not_closed() {
+    let cache = Cache::start();
+    let value = bulk(&value());
+    for (path, port) in cache.ports().into_iter().enumerate() {
+        let other = if path == 0 { "{b}value" } else { "{a}value" };
+        for (request, reply) in [
+            (&["GET", "{b}value"][..], value.clone()),
+            (&["LRANGE", "{b}list", "0", "-1"], Value::Array(vec![value.clone()])),
+            (&["MGET", "{b}value", other], Value::Array(vec![value.clone(); 2])),
+        ] {
+            let mut clients = connect(port, CLIENTS);
+            clients.iter_mut().for_each(|client| client.send(&encode(request)).expect("sent"));
+            exchange(&mut clients, b"", &[reply]);
+            cache.check_peaks(&format!("{request:?} on path {path}"));
+        }
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn large_requests_and_transactions_wait_for_room() {
+    let cache = Cache::start();
+    let value = value();
+    let piece = encode(&["SET", "{b}written", &value[..VALUE_LEN / 100]]);
+    let transaction = [encode(&["MULTI"]), piece.repeat(100), encode(&["EXEC"])].concat();
+    let queued = vec![Value::Simple("QUEUED".into()); 100];
+    let executed = [vec![ok()], queued, vec![Value::Array(vec![ok(); 100])]].concat();
+    let single = encode(&["SET", "{b}written", &value]);
+    for (path, port) in cache.ports().into_iter().enumerate() {
+        for (requests, replies) in [(&single, &[ok()][..]), (&transaction, &executed)] {
+            cache.nodes[0].client().check("CLIENT PAUSE 300 WRITE => +OK");
+            exchange(&mut connect(port, CLIENTS), requests, replies);
+            cache.check_peaks(&format!("{} replies on path {path}", replies.len()));
+        }
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn stalled_pipelines_leave_little_in_sockets_and_resume() {
+    let cache = Cache::start();
+    let replies = vec![bulk(&value()[..16_000]); 200];
+    for port in cache.ports() {
+        let mut clients = connect(port, 50);
+        for client in &mut clients {
+            client.send(&encode(&["GET", "{b}small"]).repeat(replies.len())).expect("sent");
+        }
+        let mut unsent = 0;
+        eventually("the sockets are full", || {
+            std::mem::replace(&mut unsent, unsent_in_sockets(port)) == unsent && unsent > 0
+        });
+        assert!(unsent < ROOM / 3, "{unsent}");
+        Client::connect(port).check("STRLEN {b}small => 16000");
+        exchange(&mut clients, b"", &replies);
+    }
+    cache.check_peaks("pipelines");
+}
+
+#[test]
+#[ignore = "slow"]
+fn client_may_send_a_whole_pipeline_before_it_reads() {
+    let cache = Cache::start();
+    let text = &value()[..10_000];
+    // Neither the requests nor the replies fit into the sockets.
+    let requests = encode(&["SET", "{b}small", text, "GET"]).repeat(1000);
+    assert!(cache.nodes[0].client().call(&["SET", "{b}small", text]).is_ok());
+    for port in cache.ports() {
+        exchange(&mut connect(port, 1), &requests, &vec![bulk(text); 1000]);
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn stalled_readers_of_copies_are_closed_once_no_room_is_left() {
+    let cache = Cache::start();
+    let port = cache.ports()[0];
+    let mut stalled = connect(port, CLIENTS);
+    stalled.iter_mut().for_each(|it| it.send(b"LRANGE {b}list 0 -1\r\n").expect("sent"));
+    eventually("requests wait", || cache.total("memory_budget_waiting_clients") > 0);
+    let mut quiet = Client::connect(port);
+    assert!(quiet.run("GET {b}value") == bulk(&value()));
+    assert!(cache.total("memory_budget_waiting_clients") > 0, "it has not waited for them");
+    eventually("all have run", || cache.total("memory_budget_waiting_clients") == 0);
+    assert!(cache.total("memory_budget_closed_clients") > 0);
+    cache.check_peaks("stalled readers");
+}
+
+#[test]
+#[ignore = "slow"]
+fn message_for_many_clients_is_stored_once() {
+    let cache = Cache::start();
+    let value = value();
+    let mut publisher = cache.nodes[0].client();
+    for port in cache.ports() {
+        for (count, text) in [(1, &value[..]), (100, &value[..VALUE_LEN / 100])] {
+            let channel = format!("{port}:{count}");
+            let mut clients = connect(port, CLIENTS);
+            clients.iter_mut().for_each(|client| drop(client.call(&["SUBSCRIBE", &channel])));
+            for _ in 0..count {
+                assert_eq!(
+                    publisher.call(&["PUBLISH", &channel, text]),
+                    Value::Int(CLIENTS as i64)
+                );
+            }
+            let message = Value::Array(["message", &channel, text].map(bulk).into());
+            exchange(&mut clients, b"", &vec![message; count]);
+            cache.check_peaks(&channel);
+        }
+    }
+    let mut readers = connect(cache.ports()[0], CLIENTS);
+    readers.iter_mut().for_each(|it| it.send(b"XREAD BLOCK 0 STREAMS {b}s 0\r\n").expect("sent"));
+    eventually("all wait", || cache.total("blocked_clients") == CLIENTS as u64);
+    publisher.call(&["XADD", "{b}s", "1-1", "field", &value]);
+    exchange(&mut readers, b"", &[publisher.run("XREAD STREAMS {b}s 0")]);
+    cache.check_peaks("XREAD");
+}
+
+#[test]
+#[ignore = "slow"]
+fn monitors_that_stop_reading_are_closed() {
+    let cache = Cache::start();
+    let mut monitors = connect(cache.ports()[0], 20);
+    monitors.iter_mut().for_each(|monitor| monitor.check("MONITOR => +OK"));
+    let requests = encode(&["SET", "{b}written", &value()[..10_000]]).repeat(100);
+    let mut writer = connect(cache.ports()[0], 1);
+    (0..ROOM / MIB).for_each(|_| exchange(&mut writer, &requests, &vec![ok(); 100]));
+    assert!(monitors.iter_mut().all(Client::is_closed_after_draining));
+    cache.check_peaks("MONITOR");
+}
+
+#[test]
+fn node_serves_and_says_why_it_is_slow_when_other_processes_have_the_room() {
+    let cache = Cache::start();
+    let write =
+        |name, text: &str| fs::write(cache.cgroup.path().join(name), text).expect("written");
+    write("memory.stat", "active_file 0\ninactive_file 0\nslab_reclaimable 0\n");
+    write("memory.current", &cache.limit.to_string());
+    for node in &cache.nodes {
+        eventually("it says so", || node.log().contains("other processes in the cgroup"));
+        assert!(info_number(node, "memory_budget_used_by_others") > ROOM / 2);
+    }
+    let value = value();
+    for mut client in cache.ports().map(Client::connect) {
+        client.check("SET {b}k v => +OK\nGET {b}k => \"v\"");
+        assert!(client.call(&["SET", "{b}value", &value, "GET"]) == bulk(&value));
+    }
+}
