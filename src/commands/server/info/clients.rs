@@ -1,9 +1,13 @@
 //! INFO's Clients section.
+//!
+//! A gateway's client has a session on each primary that it uses. A sum would count that client
+//! several times, so most counts of clients combine as a maximum.
 
 use std::sync::atomic::Ordering;
 
 use super::field::{Field, gauge, text};
 use super::reading::Reading;
+use super::rule::Rule;
 use crate::state::ClientFlags;
 use crate::state::clients::client::Admission;
 use crate::state::conditions::Condition;
@@ -20,17 +24,22 @@ pub(super) const FIELDS: &[Field] = &[
             let all = it.server.clients.count_alive() + primaries + sessions;
             all.saturating_sub(*replicas).into()
         },
-    ),
+    )
+    .on_gateway(Rule::Max),
     gauge("cluster_connections", "Cluster bus links: two per other node.", |it| {
         it.view.map_or(0, |view| 2 * view.nodes.len().saturating_sub(1)).into()
-    }),
-    gauge("maxclients", "The setting `maxclients`.", |it| it.settings.maxclients.into()),
+    })
+    .on_gateway(Rule::OnePrimary),
+    gauge("maxclients", "The setting `maxclients`.", |it| it.settings.maxclients.into())
+        .on_gateway(Rule::Min),
     gauge("client_recent_max_input_buffer", "Bytes of the largest client query buffer.", |it| {
         it.clients().input_max.into()
-    }),
+    })
+    .on_gateway(Rule::Max),
     gauge("client_recent_max_output_buffer", "Bytes of the largest client output buffer.", |it| {
         it.clients().output_max.into()
-    }),
+    })
+    .on_gateway(Rule::Max),
     gauge(
         "blocked_clients",
         "Clients waiting in a blocking command, for a pause to end or for flow control.",
@@ -38,15 +47,18 @@ pub(super) const FIELDS: &[Field] = &[
     ),
     gauge("tracking_clients", "Clients with CLIENT TRACKING on.", |it| {
         it.server.tracking.clients().into()
-    }),
+    })
+    .on_gateway(Rule::Max),
     gauge("clients_in_timeout_table", "Blocked clients that have a timeout.", |it| {
         it.clients().timed.into()
     }),
-    gauge("pubsub_clients", "Clients with a subscription.", |it| it.clients().subscribed.into()),
+    gauge("pubsub_clients", "Clients with a subscription.", |it| it.clients().subscribed.into())
+        .on_gateway(Rule::Max),
     gauge("watching_clients", "Clients that watch a key.", |it| it.clients().watching.into()),
     gauge("active_clients", "Clients that have run a command in the last half second.", |it| {
         it.clients().active.into()
-    }),
+    })
+    .on_gateway(Rule::Max),
     gauge("total_watched_keys", "Keys that clients watch.", |it| {
         it.server.watches.key_count().into()
     }),
@@ -57,25 +69,31 @@ pub(super) const FIELDS: &[Field] = &[
         "paused_reason",
         "`client_pause`, `shutdown_in_progress`, `failover_in_progress` or `none`.",
         |it| pause(it).0.into(),
-    ),
+    )
+    .on_gateway(Rule::Worst("none")),
     text("paused_actions", "The commands that wait: `all`, `write` or `none`.", |it| {
         pause(it).1.into()
-    }),
+    })
+    .on_gateway(Rule::Worst("none")),
     gauge("paused_timeout_milliseconds", "The remaining time of CLIENT PAUSE.", |it| {
         it.server.stats.paused_until.load(Ordering::Relaxed).saturating_sub(it.now.0).into()
-    }),
+    })
+    .on_gateway(Rule::Max),
     text(
         "refusal_reasons",
         "Why the node refuses or delays commands that its role should serve: a list of \
          [reasons](../operating/monitoring.md#refused-commands), or `none`.",
         |it| super::refusals::text(it).into(),
-    ),
+    )
+    .on_gateway(Rule::Worst("none")),
     gauge("plain_clients", "TCP clients without TLS, not counting replication links.", |it| {
         it.clients().plain.clients.into()
-    }),
+    })
+    .on_gateway(Rule::Max),
     gauge("tls_clients", "Clients with TLS, not counting replication links.", |it| {
         it.clients().tls.clients.into()
-    }),
+    })
+    .on_gateway(Rule::Max),
     gauge("plain_replication_links", "TCP links to the primary and replicas without TLS.", |it| {
         it.clients().plain.replication_links.into()
     }),

@@ -4,15 +4,18 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::field::{Field, Value, always, gauge};
 use super::reading::Reading;
+use super::rule::Rule;
 use crate::state::WorkerStats;
 
 pub(super) const FIELDS: &[Field] = &[
     gauge("used_cpu_sys", "System CPU seconds of the process.", |it| {
         Value::Seconds(it.server.memory.load().cpu_system_seconds)
-    }),
+    })
+    .cumulative(),
     gauge("used_cpu_user", "User CPU seconds of the process.", |it| {
         Value::Seconds(it.server.memory.load().cpu_user_seconds)
-    }),
+    })
+    .cumulative(),
     always("used_cpu_sys_children", "0.000000"),
     always("used_cpu_user_children", "0.000000"),
     gauge(
@@ -20,13 +23,17 @@ pub(super) const FIELDS: &[Field] = &[
         "System CPU seconds of the busiest worker. That worker saturates first. The value can be \
          100 ms old.",
         |it| busiest_worker(it, |worker| &worker.cpu_system_micros),
-    ),
+    )
+    .cumulative()
+    .on_gateway(Rule::Max),
     gauge(
         "used_cpu_user_main_thread",
         "User CPU seconds of the busiest worker. That worker saturates first. The value can be 100 \
          ms old.",
         |it| busiest_worker(it, |worker| &worker.cpu_user_micros),
-    ),
+    )
+    .cumulative()
+    .on_gateway(Rule::Max),
 ];
 
 /// The highest CPU time among the workers. It stands in for the time of Redis' main thread, and

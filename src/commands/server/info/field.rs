@@ -1,10 +1,11 @@
-//! The declaration of an INFO field: its name, description and source. INFO's output, CONFIG
-//! RESETSTAT and the reference page are derived from it.
+//! The declaration of an INFO field: its name, description, source and rule for the gateway. INFO's
+//! output, CONFIG RESETSTAT and the reference page are derived from it.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 pub(super) use super::lines::Lines;
 use super::reading::Reading;
+use super::rule::Rule;
 use crate::state::metrics::stats::Counter;
 use crate::state::{Server, WorkerStats};
 
@@ -14,6 +15,12 @@ pub(super) struct Field {
     /// The description for `docs/reference/info.md`.
     pub help: &'static str,
     pub source: Source,
+    /// The gateway's rule, if it is not the usual one of [`Rule::of`].
+    pub rule: Option<Rule>,
+    /// The subfields of a family's lines that do not follow the field's rule.
+    pub subfield_rules: &'static [(&'static str, Rule)],
+    /// The value accumulates, so monitoring systems take a decrease for a restart.
+    pub is_cumulative: bool,
 }
 
 /// The source of a field's value, which also determines its kind.
@@ -43,7 +50,7 @@ pub(super) const fn counter(
     help: &'static str,
     place: fn(&Server) -> &AtomicU64,
 ) -> Field {
-    Field { name, help, source: Source::Counter(place) }
+    Field::new(name, help, Source::Counter(place))
 }
 
 pub(super) const fn by_workers(
@@ -51,7 +58,16 @@ pub(super) const fn by_workers(
     help: &'static str,
     place: fn(&WorkerStats) -> &Counter,
 ) -> Field {
-    Field { name, help, source: Source::Workers(place) }
+    Field::new(name, help, Source::Workers(place))
+}
+
+pub(super) const fn counted(
+    name: &'static str,
+    help: &'static str,
+    read: fn(&Reading<'_>) -> Value,
+    clear: fn(&Server),
+) -> Field {
+    Field::new(name, help, Source::Counted { read, clear })
 }
 
 pub(super) const fn gauge(
@@ -59,7 +75,7 @@ pub(super) const fn gauge(
     help: &'static str,
     read: fn(&Reading<'_>) -> Value,
 ) -> Field {
-    Field { name, help, source: Source::Gauge(read) }
+    Field::new(name, help, Source::Gauge(read))
 }
 
 pub(super) const fn bytes(
@@ -67,7 +83,7 @@ pub(super) const fn bytes(
     help: &'static str,
     read: fn(&Reading<'_>) -> u64,
 ) -> Field {
-    Field { name, help, source: Source::Bytes(read) }
+    Field::new(name, help, Source::Bytes(read))
 }
 
 pub(super) const fn text(
@@ -75,11 +91,11 @@ pub(super) const fn text(
     help: &'static str,
     read: fn(&Reading<'_>) -> Value,
 ) -> Field {
-    Field { name, help, source: Source::Text(read) }
+    Field::new(name, help, Source::Text(read))
 }
 
 pub(super) const fn always(name: &'static str, value: &'static str) -> Field {
-    Field { name, help: "", source: Source::Always(value) }
+    Field::new(name, "", Source::Always(value))
 }
 
 pub(super) const fn each(
@@ -87,10 +103,40 @@ pub(super) const fn each(
     help: &'static str,
     write: fn(&mut Lines, &Reading<'_>),
 ) -> Field {
-    Field { name, help, source: Source::Each(write) }
+    Field::new(name, help, Source::Each(write))
 }
 
 impl Field {
+    const fn new(name: &'static str, help: &'static str, source: Source) -> Field {
+        let is_cumulative =
+            matches!(source, Source::Counter(_) | Source::Workers(_) | Source::Counted { .. });
+        Field { name, help, source, rule: None, subfield_rules: &[], is_cumulative }
+    }
+
+    pub(super) const fn on_gateway(self, rule: Rule) -> Field {
+        Field { rule: Some(rule), ..self }
+    }
+
+    pub(super) const fn with_subfields(self, rules: &'static [(&'static str, Rule)]) -> Field {
+        Field { subfield_rules: rules, ..self }
+    }
+
+    /// Marks a field that accumulates, although its source is no counter.
+    pub(super) const fn cumulative(self) -> Field {
+        Field { is_cumulative: true, ..self }
+    }
+
+    /// If a line with this name belongs to the field, the line's item: `0` for `db0` in `db<n>`.
+    pub(super) fn item_of<'a>(&self, name: &'a str) -> Option<&'a str> {
+        match self.name.split_once('<') {
+            Some((prefix, "n>")) => {
+                name.strip_prefix(prefix).filter(|it| it.parse::<u32>().is_ok())
+            }
+            Some((prefix, _)) => name.strip_prefix(prefix),
+            None => (name == self.name).then_some(""),
+        }
+    }
+
     /// Writes the field's lines, if it currently has a value.
     pub(super) fn write(&self, lines: &mut Lines, reading: &Reading<'_>) {
         match self.source {

@@ -36,7 +36,8 @@ pub(super) const FIELDS: &[Field] = &[
     ),
     counter(
         "gateway_closed_isolated",
-        "Gateway clients closed because this node had no majority, lease or write quorum.",
+        "Gateway clients closed because this node had no majority, lease or write quorum, or \
+         could not use a primary that is not marked FAIL.",
         |it| &it.stats.gateway.closed_isolated,
     ),
 ];

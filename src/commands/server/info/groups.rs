@@ -4,6 +4,7 @@ use super::super::latency::counts_of;
 use super::super::module;
 use super::field::{Field, Lines, each, gauge};
 use super::reading::Reading;
+use super::rule::Rule;
 use crate::commands::Registered;
 use crate::state::metrics::histogram::percentile;
 use crate::state::metrics::stats::Counter;
@@ -13,19 +14,24 @@ pub(super) const MODULES: &[Field] =
     &[each("module", "A module whose commands are built in: `ReJSON` and `bf`.", modules)];
 
 pub(super) const COMMANDS: &[Field] =
-    &[each("cmdstat_<command>", "A command's calls, time, rejections and failures.", commands)];
+    &[each("cmdstat_<command>", "A command's calls, time, rejections and failures.", commands)
+        .cumulative()
+        .with_subfields(&[("usec_per_call", Rule::Mean(&["calls"]))])];
 
 pub(super) const ERRORS: &[Field] =
-    &[each("errorstat_<code>", "The number of error replies with this code.", errors)];
+    &[each("errorstat_<code>", "The number of error replies with this code.", errors).cumulative()];
 
 pub(super) const LATENCIES: &[Field] = &[each(
     "latency_percentiles_usec_<command>",
     "A command's latency in microseconds, at `latency-tracking-info-percentiles`.",
     latencies,
-)];
+)
+.cumulative()
+.on_gateway(Rule::Max)];
 
 pub(super) const CLUSTER: &[Field] =
-    &[gauge("cluster_enabled", "The setting `cluster-enabled`.", |it| it.view.is_some().into())];
+    &[gauge("cluster_enabled", "The setting `cluster-enabled`.", |it| it.view.is_some().into())
+        .on_gateway(Rule::Fixed("0"))];
 
 pub(super) const HOT_KEYS: &[Field] = &[each(
     "hotkeys-tracking-active",
@@ -42,7 +48,8 @@ pub(super) const KEYSPACE: &[Field] = &[each(
     "The number of keys in a database, of those with a TTL (`expires`), and of hashes with \
      expiring fields (`subexpiry`).",
     keyspace,
-)];
+)
+.with_subfields(&[("avg_ttl", Rule::Mean(&["expires"]))])];
 
 /// The statistics of the threads that have run or rejected a command. The calling thread is always
 /// included, because its command count is updated only after the current batch.

@@ -101,7 +101,7 @@ impl Lines {
         }
     }
 
-    pub(super) fn human(&mut self, bytes: u64) {
+    fn human(&mut self, bytes: u64) {
         let units = [(1 << 40, 'T'), (1 << 30, 'G'), (1 << 20, 'M'), (1 << 10, 'K')];
         let (unit, letter) = units.into_iter().find(|&(unit, _)| bytes >= unit).unwrap_or((1, 'B'));
         match unit {

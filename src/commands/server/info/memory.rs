@@ -4,8 +4,10 @@ use std::sync::atomic::Ordering;
 
 use super::field::{Field, Value, always, bytes, counter, gauge, text};
 use super::reading::Reading;
+use super::rule::Rule;
 use crate::config::kind::Choices;
 use crate::keyspace::compression::Totals;
+use crate::state::account::ACCOUNT;
 use crate::state::metrics::memory::Resources;
 
 pub(super) const FIELDS: &[Field] = &[
@@ -14,10 +16,12 @@ pub(super) const FIELDS: &[Field] = &[
     bytes("used_memory_peak", "The peak of `used_memory`.", |it| it.memory().peak),
     gauge("used_memory_peak_time", "The Unix time of that peak.", |it| {
         it.server.stats.peak_memory_secs.load(Ordering::Relaxed).into()
-    }),
+    })
+    .on_gateway(Rule::Max),
     text("used_memory_peak_perc", "`used_memory` as a percentage of `used_memory_peak`.", |it| {
         Value::Percent(percent(it.resources().allocated, it.memory().peak))
-    }),
+    })
+    .on_gateway(Rule::Mean(&["used_memory_peak"])),
     gauge("used_memory_overhead", "Bytes of `used_memory` that are not the dataset.", |it| {
         it.memory().overhead().into()
     }),
@@ -33,7 +37,8 @@ pub(super) const FIELDS: &[Field] = &[
             let net = memory.resources.allocated.saturating_sub(memory.resources.startup);
             Value::Percent(percent(memory.dataset(), net).min(100.0))
         },
-    ),
+    )
+    .on_gateway(Rule::Mean(&["used_memory"])),
     gauge("allocator_allocated", "Same as `used_memory`.", |it| it.resources().allocated.into()),
     gauge("allocator_active", "Bytes of the allocator's pages that hold allocations.", |it| {
         it.resources().active.into()
@@ -45,9 +50,30 @@ pub(super) const FIELDS: &[Field] = &[
     bytes("cgroup_memory_limit", "The container's memory limit, or 0 if there is none.", |it| {
         it.settings.memory_base.cgroup_limit.unwrap_or(0)
     }),
+    gauge(
+        "memory_budget_used",
+        "Bytes below the container's limit that the kernel cannot reclaim, or 0 without a limit.",
+        |it| it.server.stats.budget.used.load(Ordering::Relaxed).into(),
+    ),
+    gauge(
+        "memory_budget_used_by_others",
+        "The part of `memory_budget_used` that sockets, the kernel and other processes hold.",
+        |it| it.server.stats.budget.used_by_others.load(Ordering::Relaxed).into(),
+    ),
+    gauge(
+        "memory_budget_charged",
+        "Bytes of clients' requests, replies and messages that share the container's room.",
+        |_| (ACCOUNT.charged() as u64).into(),
+    ),
+    gauge(
+        "memory_budget_waiting_clients",
+        "Clients whose large request or reply waits for room in the container.",
+        |_| (ACCOUNT.waiting() as u64).into(),
+    ),
     gauge("memory_budget_slowing", "1 while the container's limit slows writers.", |it| {
         u64::from(it.server.stats.budget.is_slowing.load(Ordering::Relaxed)).into()
-    }),
+    })
+    .on_gateway(Rule::Max),
     counter(
         "memory_budget_write_slowdowns",
         "Times the container's limit has begun to slow writers.",
@@ -55,7 +81,7 @@ pub(super) const FIELDS: &[Field] = &[
     ),
     counter(
         "memory_budget_read_slowdowns",
-        "Times the container's limit has begun to delay slow readers.",
+        "Times the container's limit has begun to delay large requests and replies.",
         |it| &it.stats.budget.read_slowdowns,
     ),
     counter(
@@ -97,19 +123,23 @@ pub(super) const FIELDS: &[Field] = &[
     }),
     text("used_memory_lua_human", "`used_memory_lua`, rounded.", |it| {
         Value::Human(it.server.scripts.interpreter_bytes() as u64)
-    }),
+    })
+    .on_gateway(Rule::Human("used_memory_lua")),
     gauge("used_memory_scripts_eval", "Bytes of cached scripts.", |it| {
         it.server.scripts.text_bytes().into()
     }),
     gauge("number_of_cached_scripts", "Scripts in the script cache.", |it| {
         it.server.scripts.count().into()
-    }),
+    })
+    .on_gateway(Rule::Max),
     gauge("number_of_functions", "Loaded functions.", |it| {
         it.server.functions.function_count().into()
-    }),
+    })
+    .on_gateway(Rule::Max),
     gauge("number_of_libraries", "Loaded function libraries.", |it| {
         it.server.functions.count().into()
-    }),
+    })
+    .on_gateway(Rule::Max),
     gauge("used_memory_vm_functions", "Bytes used by the Lua interpreter for functions.", |it| {
         it.server.functions.interpreter_bytes().into()
     }),
@@ -128,25 +158,29 @@ pub(super) const FIELDS: &[Field] = &[
     }),
     gauge("allocator_frag_ratio", "`allocator_active` / `allocator_allocated`.", |it| {
         ratio(it.resources().active, it.resources().allocated)
-    }),
+    })
+    .on_gateway(Rule::Mean(&["used_memory"])),
     gauge("allocator_frag_bytes", "`allocator_active` - `allocator_allocated`.", |it| {
         it.resources().active.saturating_sub(it.resources().allocated).into()
     }),
     gauge("allocator_rss_ratio", "`allocator_resident` / `allocator_active`.", |it| {
         ratio(it.resources().resident, it.resources().active)
-    }),
+    })
+    .on_gateway(Rule::Mean(&["allocator_active"])),
     gauge("allocator_rss_bytes", "`allocator_resident` - `allocator_active`.", |it| {
         it.resources().resident.saturating_sub(it.resources().active).into()
     }),
     gauge("rss_overhead_ratio", "`used_memory_rss` / `allocator_resident`.", |it| {
         ratio(it.resources().rss, it.resources().resident)
-    }),
+    })
+    .on_gateway(Rule::Mean(&["allocator_resident"])),
     gauge("rss_overhead_bytes", "`used_memory_rss` - `allocator_resident`.", |it| {
         it.resources().rss.saturating_sub(it.resources().resident).into()
     }),
     gauge("mem_fragmentation_ratio", "`used_memory_rss` / `used_memory`.", |it| {
         ratio(it.resources().rss, it.resources().allocated)
-    }),
+    })
+    .on_gateway(Rule::Mean(&["used_memory"])),
     gauge("mem_fragmentation_bytes", "`used_memory_rss` - `used_memory`.", |it| {
         it.resources().rss.saturating_sub(it.resources().allocated).into()
     }),
@@ -183,7 +217,8 @@ pub(super) const FIELDS: &[Field] = &[
     always("mem_allocator", "jemalloc-5.3.0"),
     gauge("active_defrag_running", "CPU share of the running defragmentation pass, or 0.", |it| {
         it.server.defrag.running.load(Ordering::Relaxed).into()
-    }),
+    })
+    .on_gateway(Rule::Max),
     gauge("lazyfree_pending_objects", "Values waiting to be freed in the background.", |it| {
         it.server.garbage.pending().into()
     }),

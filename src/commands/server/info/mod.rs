@@ -1,11 +1,12 @@
 //! INFO: server status and metrics, with Redis' section and field names.
 //!
 //! Each field is declared once, in its section's file (see [`field`]). The reply, the fields that
-//! CONFIG RESETSTAT resets, the [`metrics`] and `docs/reference/info.md` are derived from these
-//! declarations.
+//! CONFIG RESETSTAT resets, the [`metrics`], the gateway's reply and `docs/reference/info.md` are
+//! derived from these declarations.
 
 mod autopilot;
 mod clients;
+mod combine;
 mod cpu;
 mod field;
 mod gateway;
@@ -18,14 +19,17 @@ mod persistence;
 mod reading;
 mod refusals;
 mod replication;
+mod rule;
 mod server;
 mod stats;
 #[cfg(test)]
 mod tests;
 mod tls;
 
+pub use self::combine::combine;
 use self::field::{Field, Lines, Source};
 use self::reading::Reading;
+pub use self::rule::Scope;
 use crate::commands::{Args, Command, Ctx, Reply};
 use crate::spec::{Arg, Arity, Categories, CmdResult, CommandSpec, Flags, Group, Route};
 use crate::state::{Server, WorkerStats};
@@ -34,36 +38,38 @@ use crate::state::{Server, WorkerStats};
 struct Section {
     title: &'static str,
     by_default: bool,
+    /// The nodes that the section describes on the gateway.
+    scope: Scope,
     fields: &'static [Field],
 }
 
-const fn section(title: &'static str, fields: &'static [Field]) -> Section {
-    Section { title, by_default: true, fields }
+const fn section(title: &'static str, scope: Scope, fields: &'static [Field]) -> Section {
+    Section { title, by_default: true, scope, fields }
 }
 
-const fn on_request(title: &'static str, fields: &'static [Field]) -> Section {
-    Section { title, by_default: false, fields }
+const fn on_request(title: &'static str, scope: Scope, fields: &'static [Field]) -> Section {
+    Section { title, by_default: false, scope, fields }
 }
 
 /// In the order in which they are shown.
 const SECTIONS: &[Section] = &[
-    section("Server", server::FIELDS),
-    on_request("TLS", tls::FIELDS),
-    section("Clients", clients::FIELDS),
-    section("Memory", memory::FIELDS),
-    section("Persistence", persistence::FIELDS),
-    section("Stats", stats::FIELDS),
-    section("Replication", replication::FIELDS),
-    section("CPU", cpu::FIELDS),
-    section("Modules", groups::MODULES),
-    on_request("Commandstats", groups::COMMANDS),
-    section("Errorstats", groups::ERRORS),
-    on_request("Latencystats", groups::LATENCIES),
-    on_request("Hotkeys", groups::HOT_KEYS),
-    section("Cluster", groups::CLUSTER),
-    on_request("Gateway", gateway::FIELDS),
-    on_request("Autopilot", autopilot::FIELDS),
-    section("Keyspace", groups::KEYSPACE),
+    section("Server", Scope::OnePrimary, server::FIELDS),
+    on_request("TLS", Scope::OnePrimary, tls::FIELDS),
+    section("Clients", Scope::AllPrimaries, clients::FIELDS),
+    section("Memory", Scope::AllPrimaries, memory::FIELDS),
+    section("Persistence", Scope::AllPrimaries, persistence::FIELDS),
+    section("Stats", Scope::AllPrimaries, stats::FIELDS),
+    section("Replication", Scope::OnePrimary, replication::FIELDS),
+    section("CPU", Scope::AllPrimaries, cpu::FIELDS),
+    section("Modules", Scope::Home, groups::MODULES),
+    on_request("Commandstats", Scope::AllPrimaries, groups::COMMANDS),
+    section("Errorstats", Scope::AllPrimaries, groups::ERRORS),
+    on_request("Latencystats", Scope::AllPrimaries, groups::LATENCIES),
+    on_request("Hotkeys", Scope::OnePrimary, groups::HOT_KEYS),
+    section("Cluster", Scope::Home, groups::CLUSTER),
+    on_request("Gateway", Scope::Home, gateway::FIELDS),
+    on_request("Autopilot", Scope::OnePrimary, autopilot::FIELDS),
+    section("Keyspace", Scope::AllPrimaries, groups::KEYSPACE),
 ];
 
 /// The sections that a sentinel has, besides its own.
@@ -102,17 +108,11 @@ pub fn sections(cx: &Ctx<'_>, args: &[&[u8]], titles: &[&str]) -> Vec<u8> {
 
 fn render<'a>(
     cx: &Ctx<'_>,
-    args: impl ExactSizeIterator<Item = &'a [u8]>,
+    args: impl Iterator<Item = &'a [u8]>,
     is_offered: impl Fn(&str) -> bool,
 ) -> Vec<u8> {
-    let mut wanted = [false; SECTIONS.len()];
-    let mut wants_default = args.len() == 0;
-    for arg in args {
-        wants_default |= arg.eq_ignore_ascii_case(b"default");
-        choose(&mut wanted, arg);
-    }
+    let Selection { mut wanted, wants_default } = Selection::of(args);
     if wants_default {
-        wanted.iter_mut().zip(SECTIONS).for_each(|(wanted, it)| *wanted |= it.by_default);
         // The TLS section is a default one while TLS is on.
         if cx.server.certificates.load().server.is_some() {
             choose(&mut wanted, b"tls");
@@ -133,6 +133,35 @@ fn render<'a>(
         }
     }
     lines.into_bytes()
+}
+
+/// The nodes that the gateway must ask for INFO with these arguments.
+pub fn scope<'a>(args: impl Iterator<Item = &'a [u8]>) -> Scope {
+    let sections = SECTIONS.iter().zip(Selection::of(args).wanted);
+    let scopes = sections.filter_map(|(section, wanted)| wanted.then_some(section.scope));
+    scopes.max().unwrap_or(Scope::Home)
+}
+
+/// The sections that INFO's arguments select, whatever the node's settings.
+struct Selection {
+    wanted: [bool; SECTIONS.len()],
+    wants_default: bool,
+}
+
+impl Selection {
+    fn of<'a>(args: impl Iterator<Item = &'a [u8]>) -> Selection {
+        let mut args = args.peekable();
+        let mut wanted = [false; SECTIONS.len()];
+        let mut wants_default = args.peek().is_none();
+        for arg in args {
+            wants_default |= arg.eq_ignore_ascii_case(b"default");
+            choose(&mut wanted, arg);
+        }
+        if wants_default {
+            wanted.iter_mut().zip(SECTIONS).for_each(|(wanted, it)| *wanted |= it.by_default);
+        }
+        Selection { wanted, wants_default }
+    }
 }
 
 /// Marks the section that an argument names, or all of them. An unknown name selects none.
@@ -160,12 +189,4 @@ pub fn reset_worker(worker: &WorkerStats) {
         }
     }
     worker.reset_commands();
-}
-
-/// A size as the fields with the suffix `_human` show it.
-#[must_use]
-pub fn human_bytes(bytes: u64) -> String {
-    let mut lines = Lines::new();
-    lines.human(bytes);
-    String::from_utf8_lossy(&lines.into_bytes()).into_owned()
 }

@@ -2,6 +2,7 @@
 
 use super::SECTIONS;
 use super::field::{Field, Source};
+use super::rule::Rule;
 
 const HEAD: &str = "\
 # INFO
@@ -13,6 +14,9 @@ not edit it.
 `INFO stats memory` selects sections, and `INFO everything` returns all of them. A *counter* counts
 from the start or the last `CONFIG RESETSTAT`, and a *gauge* is a current value. A field is
 omitted when it does not apply, such as `master_host` on a primary.
+
+The third column says how [the gateway](../operating/monitoring.md#through-the-gateway) combines the
+primaries' values. *If complete* means that the field is omitted while a primary does not answer.
 ";
 
 /// The text of `docs/reference/info.md`.
@@ -28,13 +32,14 @@ pub fn page() -> String {
             _ => "\nNot part of plain `INFO`.\n",
         };
         page += &format!(
-            "\n## {}\n{asked}\n| field | kind | meaning |\n|---|---|---|\n",
+            "\n## {}\n{asked}\n| field | kind | gateway | meaning |\n|---|---|---|---|\n",
             section.title
         );
         let (described, fixed): (Vec<_>, Vec<_>) =
             section.fields.iter().partition(|field| !field.help.is_empty());
         for field in described {
-            page += &format!("| `{}` | {} | {} |\n", field.name, kind(field), field.help);
+            let rules = rules(field, Rule::of(section, field));
+            page += &format!("| `{}` | {} | {rules} | {} |\n", field.name, kind(field), field.help);
         }
         let fixed: Vec<String> = fixed.iter().map(|field| shown(field)).collect();
         if !fixed.is_empty() {
@@ -52,6 +57,33 @@ fn kind(field: &Field) -> &'static str {
         Source::Bytes(_) => "gauge, and `_human`",
         Source::Text(_) | Source::Always(_) => "text",
         Source::Each(_) => "one line each",
+    }
+}
+
+/// The gateway's rules for a field and its subfields.
+fn rules(field: &Field, rule: Rule) -> String {
+    let mut text = describe(rule);
+    if field.is_cumulative && rule != Rule::Home {
+        text += ", if complete";
+    }
+    for &(name, rule) in field.subfield_rules {
+        text += &format!("; `{name}`: {}", describe(rule));
+    }
+    text
+}
+
+fn describe(rule: Rule) -> String {
+    match rule {
+        Rule::Sum | Rule::Human(_) => "sum".into(),
+        Rule::Max => "maximum".into(),
+        Rule::Min => "minimum".into(),
+        Rule::Mean(weights) => format!("mean, weighted by `{}`", weights.join("` + `")),
+        Rule::Worst(good) => format!("`{good}` only if all are"),
+        Rule::OnePrimary => "one primary".into(),
+        Rule::Home => "own node".into(),
+        Rule::Fixed(text) => format!("`{text}`"),
+        Rule::Omitted => "omitted".into(),
+        Rule::Asked | Rule::Answered => "only there".into(),
     }
 }
 

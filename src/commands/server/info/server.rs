@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering;
 
 use super::field::{Field, Lines, always, each, gauge, text};
 use super::reading::Reading;
+use super::rule::Rule;
 use crate::config::kind::Choices;
 
 pub(super) const FIELDS: &[Field] = &[
@@ -17,8 +18,10 @@ pub(super) const FIELDS: &[Field] = &[
     }),
     always("redis_git_dirty", "0"),
     text("redis_build_id", "The version of this server.", |_| env!("CARGO_PKG_VERSION").into()),
-    text("redis_mode", "`cluster`, `standalone` or `sentinel`.", |it| it.server.mode().into()),
-    text("server_mode", "Valkey's name for `redis_mode`.", |it| it.server.mode().into()),
+    text("redis_mode", "`cluster`, `standalone` or `sentinel`.", |it| it.server.mode().into())
+        .on_gateway(Rule::Fixed("standalone")),
+    text("server_mode", "Valkey's name for `redis_mode`.", |it| it.server.mode().into())
+        .on_gateway(Rule::Fixed("standalone")),
     text("os", "Kernel name, kernel release and machine architecture.", |it| {
         it.server.identity.os.as_str().into()
     }),

@@ -2,10 +2,13 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use super::field::{Field, Source, Value, always, by_workers, counter, gauge};
+use super::field::{Field, Value, always, by_workers, counted, counter, gauge};
 use super::reading::Reading;
+use super::rule::Rule;
 use crate::keyspace::HitRatios;
 use crate::state::metrics::handshakes::HANDSHAKES;
+
+const BY_READS: Rule = Rule::Mean(&["keyspace_hits", "keyspace_misses"]);
 
 pub(super) const FIELDS: &[Field] = &[
     counter("total_connections_received", "Connections that clients have opened.", |it| {
@@ -53,14 +56,12 @@ pub(super) const FIELDS: &[Field] = &[
     ),
     always("expired_stale_perc", "0.00"),
     always("expired_time_cap_reached_count", "0"),
-    Field {
-        name: "expire_cycle_cpu_milliseconds",
-        help: "Total milliseconds that all threads have spent in active expiry.",
-        source: Source::Counted {
-            read: |it| (it.server.stats.sum(|it| &it.expiry_nanos) / 1_000_000).into(),
-            clear: |server| server.stats.workers().iter().for_each(|it| it.expiry_nanos.reset()),
-        },
-    },
+    counted(
+        "expire_cycle_cpu_milliseconds",
+        "Total milliseconds that all threads have spent in active expiry.",
+        |it| (it.server.stats.sum(|it| &it.expiry_nanos) / 1_000_000).into(),
+        |server| server.stats.workers().iter().for_each(|it| it.expiry_nanos.reset()),
+    ),
     counter("evicted_keys", "Keys evicted because of `maxmemory`.", |it| &it.stats.evicted_keys),
     counter("evicted_scripts", "Scripts of EVAL that have left the script cache.", |it| {
         &it.scripts.evicted
@@ -68,19 +69,18 @@ pub(super) const FIELDS: &[Field] = &[
     counter("evicted_clients", "Clients evicted for `maxmemory-clients` or `maxmemory`.", |it| {
         &it.stats.evicted_clients
     }),
-    Field {
-        name: "total_eviction_exceeded_time",
-        help: "Total milliseconds spent above `maxmemory`.",
-        source: Source::Counted {
-            read: |it| it.server.memory.exceeded_for(it.now).0.0.into(),
-            clear: |server| server.memory.forget_exceeded(),
-        },
-    },
+    counted(
+        "total_eviction_exceeded_time",
+        "Total milliseconds spent above `maxmemory`.",
+        |it| it.server.memory.exceeded_for(it.now).0.0.into(),
+        |server| server.memory.forget_exceeded(),
+    ),
     gauge(
         "current_eviction_exceeded_time",
         "Milliseconds of the current period above `maxmemory`.",
         |it| it.server.memory.exceeded_for(it.now).1.0.into(),
-    ),
+    )
+    .on_gateway(Rule::Max),
     by_workers("keyspace_hits", "Reads that found their key.", |it| &it.hits),
     by_workers("keyspace_misses", "Reads of a missing key.", |it| &it.misses),
     gauge(
@@ -90,28 +90,34 @@ pub(super) const FIELDS: &[Field] = &[
          The estimates cover the same reads. They are `unknown`, and absent from `/metrics`, until \
          the node has sampled enough reads.",
         |it| hit_ratio(it, |ratios| ratios.measured),
-    ),
+    )
+    .on_gateway(BY_READS),
     gauge(
         "hit_ratio_at_half_memory",
         "The estimate of `hit_ratio` with half of `maxmemory`, or `unknown`.",
         |it| hit_ratio(it, |ratios| Some(ratios.estimated?[0])),
-    ),
+    )
+    .on_gateway(BY_READS),
     gauge(
         "hit_ratio_at_2x_memory",
         "The estimate of `hit_ratio` with twice `maxmemory`, or `unknown`.",
         |it| hit_ratio(it, |ratios| Some(ratios.estimated?[1])),
-    ),
+    )
+    .on_gateway(BY_READS),
     gauge(
         "hit_ratio_at_4x_memory",
         "The estimate of `hit_ratio` with four times `maxmemory`, or `unknown`.",
         |it| hit_ratio(it, |ratios| Some(ratios.estimated?[2])),
-    ),
+    )
+    .on_gateway(BY_READS),
     gauge("pubsub_channels", "Channels with a subscriber.", |it| {
         it.server.pubsub.channel_counts().0.into()
-    }),
+    })
+    .on_gateway(Rule::Max),
     gauge("pubsub_patterns", "Patterns with a subscriber.", |it| {
         it.server.pubsub.patterns().into()
-    }),
+    })
+    .on_gateway(Rule::Max),
     gauge("pubsubshard_channels", "Shard channels with a subscriber.", |it| {
         it.server.pubsub.channel_counts().1.into()
     }),
@@ -148,7 +154,8 @@ pub(super) const FIELDS: &[Field] = &[
         "current_active_defrag_time",
         "Milliseconds for which the current pass has run.",
         |it| &it.defrag.current_millis,
-    ),
+    )
+    .on_gateway(Rule::Max),
     gauge("tracking_total_keys", "Keys in the CLIENT TRACKING table.", |it| {
         it.server.tracking.totals().0.into()
     }),
@@ -157,7 +164,8 @@ pub(super) const FIELDS: &[Field] = &[
     }),
     gauge("tracking_total_prefixes", "Prefixes that clients track.", |it| {
         it.server.tracking.totals().2.into()
-    }),
+    })
+    .on_gateway(Rule::Max),
     counter(
         "unexpected_error_replies",
         "Commands from the primary or the AOF that failed. The node logs the command at the first, \
@@ -209,22 +217,25 @@ pub(super) const FIELDS: &[Field] = &[
     counter("slowlog_commands_count", "Commands that have entered the slow log.", |it| {
         &it.stats.slow_commands
     }),
-    Field {
-        name: "slowlog_commands_time_ms_max",
-        help: "Milliseconds of the slowest of them.",
-        source: Source::Counted {
-            read: |it| millis(&it.server.stats.slow_micros_max).into(),
-            clear: |server| server.stats.slow_micros_max.store(0, Ordering::Relaxed),
-        },
-    },
-    Field {
-        name: "slowlog_commands_time_ms_sum",
-        help: "Milliseconds of all of them.",
-        source: Source::Counted {
-            read: |it| millis(&it.server.stats.slow_micros_sum).into(),
-            clear: |server| server.stats.slow_micros_sum.store(0, Ordering::Relaxed),
-        },
-    },
+    counted(
+        "slowlog_commands_time_ms_max",
+        "Milliseconds of the slowest of them.",
+        |it| millis(&it.server.stats.slow_micros_max).into(),
+        |server| server.stats.slow_micros_max.store(0, Ordering::Relaxed),
+    )
+    .on_gateway(Rule::Max),
+    counted(
+        "slowlog_commands_time_ms_sum",
+        "Milliseconds of all of them.",
+        |it| millis(&it.server.stats.slow_micros_sum).into(),
+        |server| server.stats.slow_micros_sum.store(0, Ordering::Relaxed),
+    ),
+    gauge("gateway_shards", "The shards that have slots.", |_| Value::Missing)
+        .on_gateway(Rule::Asked),
+    gauge("gateway_shards_answered", "The shards whose values this reply includes.", |_| {
+        Value::Missing
+    })
+    .on_gateway(Rule::Answered),
 ];
 
 fn millis(micros: &AtomicU64) -> f64 {

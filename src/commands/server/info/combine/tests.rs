@@ -1,0 +1,132 @@
+use std::collections::BTreeSet;
+
+use super::super::{Scope, scope};
+use super::*;
+use crate::engine::testing::Local;
+
+/// Combines one section. In the arguments and the result, spaces separate the lines.
+fn combined(title: &str, primaries: &[&str], asked: usize, home: &str) -> String {
+    let text = |lines: &str| format!("# {title}\r\n{}\r\n", lines.replace(' ', "\r\n"));
+    let primaries: Vec<_> = primaries.iter().map(|lines| text(lines)).collect();
+    let reply = String::from_utf8(combine(&primaries, asked, &text(home))).unwrap();
+    reply.lines().skip(1).collect::<Vec<_>>().join(" ")
+}
+
+#[test]
+fn reply_of_a_single_primary_keeps_every_line() {
+    let mut local = Local::default();
+    local.check("SET a b => +OK");
+    local.run(&["INCR", "a"]);
+    let reply = local.run(&["INFO", "everything"]);
+    let own = String::from_utf8_lossy(reply.text().unwrap()).into_owned();
+    let all = String::from_utf8(combine(std::slice::from_ref(&own), 1, &own)).unwrap();
+    let [own, all] = [&own, &all].map(|text| text.lines().collect::<BTreeSet<_>>());
+    let different: Vec<_> = own.symmetric_difference(&all).copied().collect();
+    assert_eq!(different, ["gateway_shards:1", "gateway_shards_answered:1"]);
+}
+
+#[test]
+fn fields_combine_by_their_rules() {
+    let cases = [
+        ("CPU", "used_cpu_sys", ["0.900001", "1.100002"], "2.000003"),
+        ("CPU", "used_cpu_sys_main_thread", ["9.000000", "10.000000"], "10.000000"),
+        ("Memory", "compressed_values", ["3", "4"], "7"),
+        ("Memory", "maxmemory", ["1024", "512"], "1536 maxmemory_human:1.50K"),
+        ("Memory", "maxmemory_policy", ["a", "b"], "a"),
+        ("Persistence", "loading", ["1", "0"], "0"),
+        ("Persistence", "rdb_last_save_time", ["20", "10"], "10"),
+        ("Persistence", "rdb_last_bgsave_time_sec", ["-1", "-1"], "-1"),
+        ("Persistence", "aof_last_write_status", ["ok", "err"], "err"),
+        ("Latencystats", "latency_percentiles_usec_get", ["p50=1.003", "p50=2.007"], "p50=2.007"),
+        (
+            "Commandstats",
+            "cmdstat_get",
+            ["calls=1,usec=9,usec_per_call=9.00", "calls=2,usec=2,usec_per_call=1.00"],
+            "calls=3,usec=11,usec_per_call=3.67",
+        ),
+    ];
+    for (title, name, values, expected) in cases {
+        let [first, second] = values.map(|value| format!("{name}:{value}"));
+        assert_eq!(combined(title, &[&first, &second], 2, ""), format!("{name}:{expected}"));
+    }
+}
+
+#[test]
+fn hit_ratio_is_weighted_by_the_reads_of_the_shards_that_know_it() {
+    let primaries = [
+        "keyspace_hits:5 hit_ratio:unknown",
+        "keyspace_hits:30 hit_ratio:1.0000",
+        "keyspace_misses:10 hit_ratio:0.0000",
+    ];
+    assert!(combined("Stats", &primaries, 3, "").starts_with("hit_ratio:0.7500 "));
+}
+
+#[test]
+fn family_has_the_lines_of_every_primary() {
+    let primaries = ["db10:keys=1", "db2:keys=2 db10:keys=3"];
+    assert_eq!(combined("Keyspace", &primaries, 3, ""), "db2:keys=2 db10:keys=4");
+}
+
+#[test]
+fn incomplete_counters_are_left_out() {
+    let lines = "keyspace_hits:1 pubsubshard_channels:1";
+    assert_eq!(
+        combined("Stats", &[lines, lines], 3, lines),
+        "pubsubshard_channels:2 gateway_shards:3 gateway_shards_answered:2"
+    );
+    assert!(!combined("Stats", &[], 1, lines).contains("keyspace_hits"));
+    assert_eq!(combined("CPU", &["used_cpu_sys:1.0"], 2, ""), "");
+    assert_eq!(combined("Errorstats", &["errorstat_ERR:count=1"], 2, ""), "");
+    let own = "gateway_retries:7";
+    assert_eq!(combined("Gateway", &["gateway_retries:1"], 2, own), own);
+}
+
+#[test]
+fn counters_that_only_some_releases_have_are_left_out() {
+    let primaries = ["used_cpu_sys:1 used_cpu_user:1 future:1", "used_cpu_sys:1"];
+    assert_eq!(combined("CPU", &primaries, 2, ""), "used_cpu_sys:2");
+}
+
+#[test]
+fn replica_that_stands_in_looks_like_a_primary_and_names_no_node() {
+    let home = "role:slave master_host:h master_port:1 slave0:ip=h,port=2";
+    assert_eq!(combined("Replication", &[], 1, home), "role:master");
+}
+
+#[test]
+fn extreme_and_malformed_numbers_cause_no_panic() {
+    let huge = "170141183460469231731687303715884.105727";
+    for value in [huge, &format!("-{huge}"), "", ".", "%", "1.2345678", "é.é", "NaN", "1.-2"] {
+        let line = format!("cmdstat_a:calls={},usec={value},usec_per_call={value},=,", u64::MAX);
+        assert!(combined("Commandstats", &[&line, &line], 2, "").starts_with("cmdstat_a:calls="));
+    }
+}
+
+#[test]
+fn rules_use_only_the_fields_and_nodes_of_their_section() {
+    for section in SECTIONS {
+        let has = |name: &&str| section.fields.iter().any(|field| field.name == *name);
+        for field in section.fields {
+            let is_valid = match Rule::of(section, field) {
+                Rule::Home | Rule::Fixed(_) | Rule::Omitted => true,
+                Rule::OnePrimary => section.scope != Scope::Home,
+                _ if section.scope != Scope::AllPrimaries => false,
+                Rule::Mean(weights) => weights.iter().all(has),
+                Rule::Human(bytes) => has(&bytes),
+                Rule::Sum => {
+                    !field.name.split('_').any(|it| matches!(it, "ratio" | "perc" | "max"))
+                }
+                _ => true,
+            };
+            assert!(is_valid, "{} needs another rule", field.name);
+        }
+    }
+}
+
+#[test]
+fn request_has_the_widest_scope_of_its_sections() {
+    let of = |line: &str| scope(line.split_whitespace().map(str::as_bytes));
+    assert_eq!(["gateway cluster", "unknown"].map(of), [Scope::Home; 2]);
+    assert_eq!(["SERVER", "gateway replication"].map(of), [Scope::OnePrimary; 2]);
+    assert_eq!(["", "default", "all", "server cpu"].map(of), [Scope::AllPrimaries; 4]);
+}
