@@ -70,6 +70,8 @@ tls:
 
 # -- The Service for applications, which leads to the gateways.
 service:
+  # -- The gateways announce the Service's DNS name to cluster clients. For clients outside
+  # Kubernetes, set config.gateway-announce to the external host:port.
   type: ClusterIP
   port: 6379
   annotations: {}
