@@ -2,6 +2,7 @@
 //! and crash. `--nocapture` shows the counts of each application and phase.
 
 mod application;
+mod crashes;
 mod deployment;
 mod frameworks;
 mod haproxy;
