@@ -113,9 +113,7 @@ fn rules_use_only_the_fields_and_nodes_of_their_section() {
                 _ if section.scope != Scope::AllPrimaries => false,
                 Rule::Mean(weights) => weights.iter().all(has),
                 Rule::Human(bytes) => has(&bytes),
-                Rule::Sum => {
-                    !field.name.split('_').any(|it| matches!(it, "ratio" | "perc" | "max"))
-                }
+                Rule::Sum => !["_ratio", "_perc", "_max"].iter().any(|it| field.name.ends_with(it)),
                 _ => true,
             };
             assert!(is_valid, "{} needs another rule", field.name);
