@@ -392,9 +392,12 @@ fn changes(other: &mut Both) -> io::Result<(i64, i64)> {
         let line = text.lines().find_map(|l| l.strip_prefix("rdb_changes_since_last_save:"));
         line.and_then(|count| count.trim().parse().ok()).expect("INFO counts changes")
     };
-    // A gateway reports only the first primary's count.
-    let further = other.shards.iter_mut().skip(1).map(|it| count(&it.run("INFO persistence")));
-    Ok((count(&reference), count(&subject) + further.sum::<i64>()))
+    // Ask the shards themselves, because a gateway leaves out one that is slow to answer.
+    let shards = other.shards.iter_mut().map(|it| count(&it.run("INFO persistence")));
+    Ok((
+        count(&reference),
+        shards.reduce(|sum, next| sum + next).unwrap_or_else(|| count(&subject)),
+    ))
 }
 
 /// The key of an `expired` event.

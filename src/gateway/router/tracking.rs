@@ -146,13 +146,14 @@ impl<T: Default> Router<T> {
         match self.modes.tracking_mode() {
             _ if old.slots_version == self.layout.slots_version => {}
             Mode::Off => {}
-            Mode::Broadcast => {
-                if self.layout.has_primary_unknown_to(old) || self.modes.gap_since.is_some() {
-                    self.close(Closure::PrimaryChanged);
-                }
+            Mode::Broadcast
+                if self.layout.has_primary_unknown_to(old) || self.modes.gap_since.is_some() =>
+            {
+                self.close(Closure::PrimaryChanged);
             }
-            // A slot's new owner does not know which of its keys the client has cached.
-            Mode::On | Mode::OptIn | Mode::OptOut => {
+            // A slot's new owner does not know which of its keys the client has cached. With BCAST,
+            // its invalidation may have overtaken a reply of the old owner.
+            Mode::On | Mode::OptIn | Mode::OptOut | Mode::Broadcast => {
                 self.is_cache_stale = self.is_busy();
                 if self.out.proto() == Proto::Resp3 || !self.is_busy() {
                     self.invalidate_all();
