@@ -1,6 +1,7 @@
 //! `maxmemory` on a live server: the limit holds while several connections write, whatever the
 //! policy, and refusals are those of redis-server.
 
+mod account;
 mod adaptive;
 mod budget;
 mod compressible;

@@ -7,7 +7,6 @@ use crate::commands::{Ctx, Retry};
 use crate::engine::plan::Step;
 use crate::keyspace::{Key, StrRef};
 use crate::spec::{Flags, Plan};
-use crate::state::account::SMALL_MAX;
 
 /// Whether the batch must end before this request, after `taken` others.
 #[inline]
@@ -19,12 +18,14 @@ pub(super) fn ends_batch(
 ) -> bool {
     let Some(pace) = &cx.client.pace else { return false };
     (taken > 0 && pace.ends_turn(cx.out.len()))
-        || (!pace.is_admitted && must_wait(cx, step, keys, taken))
+        || (pace.copied_max.is_some() && must_wait(cx, step, keys, taken))
 }
 
 #[cold]
 fn must_wait(cx: &mut Ctx<'_>, step: &Step<'_>, keys: &[Key<'_>], taken: usize) -> bool {
-    let waits = may_copy_much(cx, step, &keys[step.first_key..step.routed_end]);
+    let copied = copied_bytes(cx, step, &keys[step.first_key..step.routed_end]);
+    let waits =
+        cx.client.pace.and_then(|it| it.copied_max).is_some_and(|max| copied > max as usize);
     if let Some(pace) = cx.client.pace.as_mut().filter(|_| waits && taken == 0) {
         pace.needs_admission = true;
         cx.effects.retry = Some(Retry::Admitted);
@@ -32,15 +33,15 @@ fn must_wait(cx: &mut Ctx<'_>, step: &Step<'_>, keys: &[Key<'_>], taken: usize) 
     waits
 }
 
-/// Whether the request's reply may hold more than a small amount of copied data.
-fn may_copy_much(cx: &Ctx<'_>, step: &Step<'_>, keys: &[Key<'_>]) -> bool {
+/// The bytes that the request's reply may copy from the dataset.
+fn copied_bytes(cx: &Ctx<'_>, step: &Step<'_>, keys: &[Key<'_>]) -> usize {
     let Some(command) = step.command.filter(|_| !step.queued && step.refusal.is_none()) else {
-        return false;
+        return 0;
     };
     let is_fast = command.flags.contains(Flags::FAST);
     if keys.is_empty() {
         let reads_keys = step.flags.contains(Flags::READONLY) && !is_fast;
-        return reads_keys || command.spec.plan == Plan::Script;
+        return if reads_keys || command.spec.plan == Plan::Script { usize::MAX } else { 0 };
     }
     // A fast command without a count returns at most one element for each argument.
     let is_bounded = is_fast && command.count.is_none_or(|at| step.request.get(at).is_none());
@@ -52,18 +53,18 @@ fn may_copy_much(cx: &Ctx<'_>, step: &Step<'_>, keys: &[Key<'_>]) -> bool {
             _ => bytes.min((bytes / entry.elements().max(1)).saturating_mul(step.request.len())),
         }
     });
-    copied.sum::<usize>() > SMALL_MAX
+    copied.sum()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::engine::testing::Local;
-    use crate::state::account::{Balance, Pace};
+    use crate::state::account::{Balance, Pace, SMALL_MAX};
 
     /// Runs one turn in a short account. Returns whether it has ended to wait for admission.
     fn waits(local: &mut Local, requests: &str, is_admitted: bool) -> bool {
-        let balance = Balance { capacity: 1 << 40, charged: 1 << 40, clients: 1 };
+        let balance = Balance { capacity: 1 << 40, charged: 3 << 38, clients: 1 };
         local.session.client.pace = Some(Pace::new(balance, is_admitted));
         local.session.parser().feed(format!("{requests}\r\n").as_bytes());
         local.session.run(&mut local.worker);

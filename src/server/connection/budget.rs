@@ -10,7 +10,7 @@ use super::endpoint::Endpoint;
 use crate::engine::Progress;
 use crate::resp::Parser;
 use crate::server::net::SocketBuffers;
-use crate::state::account::{ACCOUNT, Admission, Charge, Holding, Pace, SMALL_MAX};
+use crate::state::account::{ACCOUNT, Admission, Charge, Holding, PORTION_MIN, Pace, SMALL_MAX};
 use crate::state::{ClientFlags, Mail};
 
 /// Input up to this size is worth copying, to free the rest of its buffer.
@@ -35,7 +35,7 @@ pub(super) struct Budget {
     moved: (u64, u64),
     /// The number of reviews for which the latest large request has waited here. TCP backs off
     /// meanwhile, so the client's next bytes may take as long.
-    patience: u32,
+    waited_reviews: u32,
     /// The client has taken no output for a whole interval between reviews.
     is_stalled: bool,
 }
@@ -138,7 +138,10 @@ impl Connection {
         let in_socket = budget.socket.unsent + budget.socket.unread;
         let bytes = held.total + reserved + in_socket;
         budget.charge.set(bytes);
-        let needs_review = in_socket > 0 || self.backlog.is_some() || budget.admission.has_work();
+        let needs_review = in_socket > 0
+            || self.backlog.is_some()
+            || budget.admission.has_work()
+            || (budget.portion == PORTION_MIN && bytes > 2 * PORTION_MIN);
         let shared = &self.session.client.shared;
         shared.charged.store(if needs_review { bytes.max(1) as u64 } else { 0 }, Relaxed);
     }
@@ -189,9 +192,12 @@ impl Connection {
         if sent == before.1 {
             budget.admission.cancel_reservation();
         }
-        budget.patience =
-            if is_waiting { budget.patience + 1 } else { budget.patience.saturating_sub(1) };
-        let waits_for_node = budget.patience > 0
+        budget.waited_reviews = if is_waiting {
+            budget.waited_reviews + 1
+        } else {
+            budget.waited_reviews.saturating_sub(1)
+        };
+        let waits_for_node = budget.waited_reviews > 0
             || budget.socket.unread > 0
             || self.progress != Progress::NeedsInput
             || self.session.client.flags.contains(ClientFlags::BLOCKED);
@@ -279,7 +285,10 @@ impl Connection {
         let Some(latest) = budget.latest_push.take() else { return false };
         let bytes = budget.pushed.saturating_sub(latest);
         let balance = ACCOUNT.balance();
-        let bytes_max = if balance.is_exhausted() { budget.portion } else { balance.capacity / 2 };
+        let copies = self.backlog.as_ref().map_or(0, |it| it.owned_bytes()) + budget.relayed.total;
+        let is_overdrawn = balance.charged >= balance.capacity && copies > SMALL_MAX;
+        let lacks_room = is_overdrawn || (balance.is_exhausted() && budget.is_stalled);
+        let bytes_max = if lacks_room { SMALL_MAX } else { balance.capacity / 2 };
         let is_over =
             bytes > bytes_max && !self.session.client.flags.contains(ClientFlags::NO_EVICT);
         if is_over {

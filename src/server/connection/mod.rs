@@ -40,6 +40,7 @@ use crate::base::Millis;
 use crate::engine::{Progress, Session, Suspended};
 use crate::resp::{OutputQueue, scanner};
 use crate::state::ClientFlags;
+use crate::state::account::ACCOUNT;
 
 /// Bytes read ahead of a request that is waiting.
 const READ_AHEAD_MAX: usize = 1024 * 1024;
@@ -401,11 +402,14 @@ impl Connection {
 
     /// Whether to postpone writing new replies until all readable connections have run. The writes
     /// then happen back to back, and a client with several connections is woken once instead of for
-    /// each. A trunk postpones the writes of its links itself.
+    /// each. A trunk postpones the writes of its links itself. Replies do not wait while memory is
+    /// scarce.
     fn postpones_write(&mut self, cx: &Context<'_>) -> bool {
         let has_output = !self.session.out().is_empty() && self.backlog.is_none();
-        let waits =
-            self.released || self.session.holds_output() || self.endpoint.socket().is_none();
+        let waits = self.released
+            || self.session.holds_output()
+            || self.endpoint.socket().is_none()
+            || (self.budget.is_some() && !ACCOUNT.balance().is_ample());
         self.is_write_postponed =
             has_output && !waits && self.progress != Progress::Closing && !self.is_write_postponed;
         if self.session.out().len() >= LARGE_OUTPUT {

@@ -116,7 +116,8 @@ impl SocketBuffers {
         // Setting a size ends the kernel's own tuning, so a buffer that is small enough stays.
         if self.receive_limit > 0 || socket.recv_buffer_size().is_ok_and(|size| size >= limit) {
             self.receive_limit = limit;
-            // A window below the segment size stalls the peer. Loopback has segments of up to 64 KiB.
+            // A window below the segment size stalls the peer. Loopback has segments of up to 64
+            // KiB.
             let has_huge_segments = socket.tcp_mss().is_ok_and(|it| it as usize > RECEIVE_MIN / 4);
             let size = if has_huge_segments { limit.max(2 * RECEIVE_DEFAULT) } else { limit };
             // Linux doubles the value.
@@ -126,8 +127,8 @@ impl SocketBuffers {
 }
 
 impl Stream {
-    /// Ready if the kernel reports the socket as writable. The runtime alone would assume that until
-    /// a write has failed.
+    /// Ready if the kernel reports the socket as writable. The runtime alone would assume that
+    /// until a write has failed.
     fn poll_writable(&self, cx: &mut Context<'_>) -> Poll<()> {
         let check = || match is_writable(self.options().as_fd()) {
             true => Ok(()),

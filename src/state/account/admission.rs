@@ -35,8 +35,9 @@ impl Holding {
 #[derive(Debug)]
 struct Work {
     ticket: Ticket,
-    /// [`Holding::total`] at the start, at its highest and at present, and the sum of its decreases.
-    base: usize,
+    /// The [`Holding::total`] at which the work is done: a little more than at its start.
+    done_at: usize,
+    /// That total at its highest and at present, and the sum of its decreases.
     peak: usize,
     total: usize,
     released: usize,
@@ -95,7 +96,7 @@ impl<'a> Admission<'a> {
     pub fn ask(&mut self, held: Holding, balance: Balance, ticket: Ticket, waker: &Waker) -> bool {
         let work = self.work.get_or_insert(Work {
             ticket,
-            base: held.total,
+            done_at: held.total + balance.small_reply_max(),
             peak: held.total,
             total: held.total,
             released: 0,
@@ -143,8 +144,8 @@ impl<'a> Admission<'a> {
         work.is_waiting &= wants_to_run || !held.is_small();
         let reserved = work.allowed.saturating_sub(held.collected);
         work.released += std::mem::replace(&mut work.total, held.total).saturating_sub(held.total);
-        // An endless pipeline may never return to its base, and must not keep its place for ever.
-        let has_released = held.total <= work.base + SMALL_MAX || work.released >= 2 * work.peak;
+        // An endless pipeline may never get that low, and must not keep its place for ever.
+        let has_released = held.total <= work.done_at || work.released >= 2 * work.peak;
         if has_released && work.allowed == 0 && !work.is_waiting {
             self.finish();
         }

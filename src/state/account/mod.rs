@@ -1,8 +1,8 @@
 //! The memory account: the owner of the room below the container's limit.
 //!
 //! Every buffer that grows with the number of clients or the size of their data is *charged* to the
-//! account at once. The `budget` thread corrects the account's *capacity* from the kernel's figures.
-//! Connections follow two rules:
+//! account at once. The `budget` thread corrects the account's *capacity* from the kernel's
+//! figures. Connections follow two rules:
 //!
 //! - Data that can move in pieces, such as a reply on its way to a socket, moves in *portions* that
 //!   shrink as the account fills. It never waits for the account, so output always drains.
@@ -26,8 +26,10 @@ use self::queue::Queue;
 use crate::base::{CachePadded, Millis};
 use crate::resp::encoder::SHARED_PUSH_MIN;
 
-/// A request or reply up to this size needs no admission. It exceeds one read of 16 KiB.
+/// A request up to this size needs no admission. It exceeds one read of 16 KiB.
 pub const SMALL_MAX: usize = 20 * 1024;
+/// The same for a reply, however many clients there are.
+const SMALL_REPLY_MIN: usize = 2 * 1024;
 /// The smallest portion. A stalled connection holds about three portions.
 pub const PORTION_MIN: usize = 4 * 1024;
 /// An empty account has a portion of `1 / PORTIONS` of its capacity.
@@ -167,6 +169,13 @@ impl Balance {
         self.charged <= self.capacity / HALVINGS
     }
 
+    /// The largest reply that needs no admission: one that all clients could get at once.
+    #[must_use]
+    pub fn small_reply_max(self) -> usize {
+        let left = self.capacity.saturating_sub(self.charged);
+        (left / self.clients.max(1)).clamp(SMALL_REPLY_MIN, SMALL_MAX)
+    }
+
     /// The most bytes that a connection may put into each buffer on its data's way: a power of two.
     #[inline]
     #[must_use]
@@ -222,8 +231,8 @@ pub struct Pace {
     pub portion: usize,
     /// It also ends once this much is charged, because its requests may push to other clients.
     charged_max: usize,
-    /// Requests may run even if their replies may be large.
-    pub is_admitted: bool,
+    /// If set, the turn runs no request whose reply may copy more bytes than this.
+    pub copied_max: Option<u32>,
     /// The turn has ended before such a request.
     pub needs_admission: bool,
 }
@@ -236,7 +245,8 @@ impl Pace {
         Pace {
             portion,
             charged_max: (balance.capacity / 2).max(balance.charged + portion),
-            is_admitted: is_admitted || !balance.is_short(),
+            copied_max: (balance.is_short() && !is_admitted)
+                .then(|| balance.small_reply_max() as u32),
             needs_admission: false,
         }
     }

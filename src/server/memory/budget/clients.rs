@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use super::governor::Observation;
 use crate::base::Millis;
-use crate::state::account::{ACCOUNT, SMALL_MAX};
+use crate::state::account::{ACCOUNT, PORTION_MIN};
 use crate::state::{ClientFlags, ClientShared, Mail, Server};
 
 const REVIEW_INTERVAL: Millis = Millis(100);
@@ -99,7 +99,7 @@ struct Holder<T> {
 fn select<T>(mut holders: Vec<Holder<T>>, wanted: u64, is_critical: bool) -> Vec<Holder<T>> {
     holders.retain(|it| {
         it.stalled_reviews >= if is_critical { 1 } else { STALLED_REVIEWS_MAX }
-            || (is_critical && it.bytes > 2 * SMALL_MAX as u64)
+            || (is_critical && it.bytes > 2 * PORTION_MIN as u64)
     });
     holders.sort_by_key(|it| Reverse((it.stalled_reviews > 0, it.bytes)));
     let mut freed = 0;

@@ -53,8 +53,8 @@ impl Observation {
         self.used.saturating_sub(self.to_hard_limit) > self.limit - self.limit / CRITICAL
     }
 
-    /// Whether the kernel is about to kill the node, and closing clients that hold these bytes would
-    /// help. It would not against other processes in the cgroup.
+    /// Whether the kernel is about to kill the node, and closing clients that hold these bytes
+    /// would help. It would not against other processes in the cgroup.
     pub fn is_endangered_by(&self, held_by_clients: u64) -> bool {
         let in_kernel = self.others.min(2 * held_by_clients + self.limit / 8);
         Observation { used: self.anonymous + in_kernel, ..*self }.is_critical()

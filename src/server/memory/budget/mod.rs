@@ -31,7 +31,10 @@ use crate::state::{ClientFlags, ClientShared, Mail, Server};
 const BUSY_INTERVAL: Duration = Duration::from_millis(5);
 const IDLE_INTERVAL: Duration = Duration::from_millis(25);
 const OFF_INTERVAL: Duration = Duration::from_millis(500);
-/// The least interval between two checks for free pages.
+/// The first two are divided by this near the limit, which writes can reach within milliseconds.
+const NEAR_DIVISOR: u32 = 2;
+const NEAR_BYTES: u64 = 64 << 20;
+/// The least interval between two checks for free pages, until little room is left.
 const PURGE_INTERVAL: Millis = Millis(20);
 
 /// A handle to the budget's thread.
@@ -119,7 +122,8 @@ impl Driver {
         }
         let has_grown = seen.used > std::mem::replace(&mut self.last_used, seen.used);
         let is_busy = has_grown || self.slows_writers || !ACCOUNT.balance().is_ample();
-        if is_busy { BUSY_INTERVAL } else { IDLE_INTERVAL }
+        let interval = if is_busy { BUSY_INTERVAL } else { IDLE_INTERVAL };
+        if seen.room() < NEAR_BYTES { interval / NEAR_DIVISOR } else { interval }
     }
 
     fn observe(&mut self, now: Millis, limit: u64) -> Observation {
@@ -152,7 +156,7 @@ impl Driver {
 
     /// Returns the allocator's free pages to the system, if that is worthwhile.
     fn purge(&mut self, now: Millis, seen: &Observation) -> bool {
-        if now.since(self.purge_checked_at) < PURGE_INTERVAL && seen.room() > 0 {
+        if now.since(self.purge_checked_at) < PURGE_INTERVAL && seen.room() > seen.limit / 16 {
             return false;
         }
         self.purge_checked_at = now;
