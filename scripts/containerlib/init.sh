@@ -20,13 +20,13 @@ start() {
 run() {
     stty -onlcr
     ulimit -n 65536
-    mkdir -p /dev/shm /root/.docker
+    mkdir -p /dev/shm ~/.docker
     mount -t tmpfs shm /dev/shm
     mount -t cgroup2 cgroup /sys/fs/cgroup
     ip link set lo up
     # Real clients have their own hosts, so their buffers must not throttle the nodes' sockets.
     echo 786432 786432 786432 >/proc/sys/net/ipv4/tcp_mem
-    ln -sfn /shared/cli-plugins /root/.docker/cli-plugins
+    ln -sfn /shared/cli-plugins ~/.docker/cli-plugins
     # dockerd would start containerd itself, but gives up too soon for a busy host.
     start 'successfully booted' containerd || return
     start 'API listen' dockerd --containerd /run/containerd/containerd.sock || return
