@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use bytes::BytesMut;
 
+use crate::commands::gateway::is_internal;
 use crate::resp::scanner::{self, END_OF_PUSHES};
 use crate::resp::{Encoder, ReplyDecoder, Value};
 use crate::spec::Merge;
@@ -68,7 +69,10 @@ pub(super) fn newest(frames: &[Vec<u8>], count: usize, out: &mut Encoder) {
 
 /// Adds up replies to LATENCY HISTOGRAM. Their counts are cumulative, and omit empty buckets.
 fn histograms(frames: &[Vec<u8>], out: &mut Encoder) {
-    if let [only] = frames {
+    let is_shown = |name: &[u8]| !is_internal(scanner::text(name));
+    if let [only] = frames
+        && pairs(only).all(|(name, _)| is_shown(name))
+    {
         return out.raw(only);
     }
     let mut commands = BTreeMap::<&[u8], BTreeMap<i64, i64>>::new();
@@ -83,6 +87,7 @@ fn histograms(frames: &[Vec<u8>], out: &mut Encoder) {
             below = count;
         }
     }
+    commands.retain(|name, _| is_shown(name));
     out.map(commands.len());
     for (name, buckets) in commands {
         out.raw(name);

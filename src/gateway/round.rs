@@ -207,7 +207,12 @@ impl Round {
         let first = self.parts.len();
         for (target, payload) in parts {
             let is_optional = matches!(target, Target::Optional(_));
-            let traits = if is_optional { Traits::default() } else { traits };
+            let traits = match target {
+                Target::Optional(_) => Traits::default(),
+                // Nodes let no script write that could move: see `check_script_call`.
+                Target::Any => Traits { may_write: false, ..traits },
+                _ => traits,
+            };
             self.has_optional |= is_optional;
             self.request_bytes += payload.heap_bytes();
             self.parts.push(Part { request, target, payload, traits, state: State::Unsent });

@@ -57,6 +57,13 @@ fn forwarded_request_counts_once() {
     client.check("CLIENT SETNAME new => +OK\nGET a => null");
     let info = owner.run("INFO stats").text();
     assert_eq!(field(&info, "total_commands_processed"), Some("2"), "CONFIG RESETSTAT and GET");
+    assert!(!info_of_shards(&mut client, "3").contains("peer|"));
+    let mut histograms = String::new();
+    eventually("the shards answer", || {
+        histograms = client.run("LATENCY HISTOGRAM").to_string();
+        histograms.contains("calls")
+    });
+    assert!(!histograms.contains("peer|"), "{histograms}");
 }
 
 #[test]

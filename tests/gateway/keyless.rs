@@ -1,6 +1,7 @@
 //! Requests without keys, and connections that a gateway cannot serve.
 
 use support::gateway::{self, SECRET, client};
+use support::shards::SINGLE;
 use support::{eventually, set_node_timeout};
 
 use super::{on_all, send, wait_for};
@@ -76,4 +77,80 @@ fn connection_closes_when_only_its_gateway_cannot_use_a_primary() {
     broadcast.check("HELLO 3 => proto\nCLIENT TRACKING on BCAST => +OK");
     assert!(broadcast.is_closed_after_draining());
     other.check("GET b => null");
+}
+
+#[test]
+fn connection_closes_when_a_reachable_primary_keeps_refusing() {
+    let nodes = gateway::primaries(&[]).nodes;
+    on_all(&nodes[..1], "CONFIG SET gateway-timeout 200");
+    on_all(&nodes[..1], "CLUSTER DELSLOTS 0");
+    let mut client = client(&nodes[0]);
+    eventually("the primary refuses", || client.run("GET b").to_string().contains("CLUSTERDOWN"));
+    eventually("the connection closes", || client.try_call(&["GET", "b"]).is_err());
+}
+
+#[test]
+fn id_from_another_node_names_no_client_of_the_first_primary() {
+    let single = [CACHE, SINGLE].concat();
+    for nodes in [gateway::primaries(CACHE).nodes, gateway::shards(1, &single).nodes] {
+        set_node_timeout(3_600_000, &nodes);
+        let mut moved = client(&nodes[1]);
+        nodes[0].pause();
+        let id = moved.run("CLIENT ID").int();
+        assert!((1 << 52..1 << 53).contains(&id), "{id}");
+        moved.check(&format!(
+            "CLIENT INFO => id={id}\nCLIENT LIST => id={id}\nHELLO 2 => {id}
+            MULTI => +\nCLIENT ID => +\nEXEC => {id}
+            AUTH nobody wrong => -WRONGPASS\nACL LOG 1 => id={id}"
+        ));
+        nodes[0].resume();
+        eventually("the primary is back", || moved.run("SET b 1").is_ok());
+        moved.check(&format!(
+            "CLIENT KILL ID {id} => (integer) 0\nCLIENT UNBLOCK {id} => (integer) 0
+            CLIENT TRACKING on REDIRECT {id} => +OK\nCLIENT GETREDIR => {id}
+            GET b => 1\nSUBSCRIBE __redis__:invalidate => 1"
+        ));
+        nodes[0].client().check("SET b 2 => +OK");
+        moved.check(r#"=> ["b"]]"#);
+    }
+}
+
+#[test]
+fn busy_first_primary_fails_only_the_requests_for_its_keys() {
+    let nodes = gateway::primaries(CACHE).nodes;
+    on_all(&nodes, "CONFIG SET busy-reply-threshold 10");
+    let [mut script, mut admin] = [(); 2].map(|()| nodes[0].client());
+    let endless = "redis.call('keys', '*') while true do end";
+    script.send(&support::encode(&["EVAL", endless, "0"])).expect("sent");
+    eventually("the node is busy", || admin.run("PING").to_string().contains("BUSY"));
+    for node in &nodes[..2] {
+        let mut client = client(node);
+        client.check("PING => +PONG");
+        send(&mut client, "EVAL return(1) 0\nEVAL return(2) 0\nPUBLISH news x");
+        client.check("=> (integer) 1\n=> (integer) 2\n=> (integer) 0");
+        client.check("MULTI => +\nEVAL return(3) 0 => +\nEXEC => [(integer) 3]");
+        send(&mut client, "EVAL return(1) 1 b\nGET b\nGET a");
+        client.check("=> -BUSY\n=> -BUSY\n=> null");
+        client.check("MULTI => +\nGET b => +\nEXEC => BUSY");
+    }
+    admin.check("SCRIPT KILL => +OK");
+    // A script's own BUSY does not show that the script has not run.
+    let reply = "return {err = 'BUSY ' .. redis.call('publish', 'news', 'x')}";
+    script.check("=> -ERR\nSUBSCRIBE news => 1");
+    assert!(client(&nodes[1]).call(&["EVAL", reply, "0"]).to_string().contains("BUSY 1"));
+}
+
+#[test]
+fn script_without_keys_cannot_write_so_wait_ignores_its_node() {
+    let nodes = gateway::primaries(CACHE).nodes;
+    set_node_timeout(3_600_000, &nodes);
+    let mut client = client(&nodes[1]);
+    client.check(
+        "EVAL redis.call('set','b',1) 0 => CROSSSLOT
+        EVAL redis.call('flushall') 0 => only one shard
+        EVAL return(0) 0 => (integer) 0",
+    );
+    nodes[0].pause();
+    client.check("SET c 1 => +OK\nWAIT 0 0 => (integer) 0");
+    nodes[0].resume();
 }

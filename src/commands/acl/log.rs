@@ -1,6 +1,7 @@
 //! ACL LOG: recent denials.
 
 use super::change::FLAGS;
+use crate::commands::gateway::ids;
 use crate::commands::{Args, Command, Ctx, Reply};
 use crate::spec::{Arg, Arity, CmdResult, CommandSpec, Group, Plan, Route};
 use crate::state::acl::LoggedDenial;
@@ -40,6 +41,7 @@ fn acl_log(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     };
     let entries = cx.server.acl.log.newest(count);
     cx.out.array(entries.len());
+    let id_mark = ids::mark(cx);
     for LoggedDenial { id, created, entry } in entries {
         let out = &mut *cx.out;
         out.map(10);
@@ -58,7 +60,7 @@ fn acl_log(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         out.bulk(b"age-seconds");
         out.double(cx.now.since(entry.at).0 as f64 / 1000.0);
         out.bulk(b"client-info");
-        out.bulk(&entry.client);
+        out.bulk(&ids::mark_line(entry.client, id_mark));
         let numbers = [
             ("entry-id", id),
             ("timestamp-created", created.0),

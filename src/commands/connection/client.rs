@@ -2,6 +2,7 @@
 
 use super::describe::describe;
 use super::session::{is_printable_token, set_name};
+use crate::commands::gateway::ids;
 use crate::commands::{Args, Command, Ctx, Reply, reply_limit};
 use crate::spec::{
     Arg, Arity, Categories, CmdError, CmdResult, CommandSpec, Flags, Group, Plan, Route,
@@ -69,7 +70,7 @@ pub const CLIENT_ID: Command = Command::new(
 );
 
 fn client_id(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> CmdResult<Reply> {
-    Ok(Reply::Int(cx.client.shared.id as i64))
+    Ok(Reply::Int((cx.client.shared.id | ids::mark(cx)) as i64))
 }
 
 pub const CLIENT_INFO: Command = Command::new(
@@ -90,7 +91,7 @@ pub const CLIENT_INFO: Command = Command::new(
 
 fn client_info(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     cx.client.shared.record_command(args.command().index);
-    let mut line = describe(cx.table, &cx.client.shared, cx.now);
+    let mut line = ids::mark_line(describe(cx.table, &cx.client.shared, cx.now), ids::mark(cx));
     line.push(b'\n');
     cx.out.verbatim(*b"txt", &line);
     Ok(Reply::Written)

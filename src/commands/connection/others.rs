@@ -6,6 +6,7 @@ use super::describe::describe;
 use super::filter::{Filter, Purpose};
 use crate::base::Millis;
 use crate::base::number::parse_i64;
+use crate::commands::gateway::ids;
 use crate::commands::{Args, CallContext, Command, Ctx, Reply};
 use crate::keyspace::Reservations;
 use crate::resp::Value;
@@ -101,8 +102,9 @@ fn client_list(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     cx.client.shared.record_command(args.command().index);
     let listed = Filter::read(cx, args, Purpose::List)?.find(cx);
     let mut text = Vec::new();
+    let id_mark = ids::mark(cx);
     for client in listed {
-        text.extend(describe(cx.table, &client, cx.now));
+        text.extend(ids::mark_line(describe(cx.table, &client, cx.now), id_mark));
         text.push(b'\n');
         // CLIENT LIST ID can repeat a client any number of times, so stop at the output limit.
         if !cx.out.fits(text.len()) {

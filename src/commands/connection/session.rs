@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::acl::DEFAULT_USER;
-use crate::commands::gateway::only_database_0;
+use crate::commands::gateway::{ids, only_database_0};
 use crate::commands::{Args, Command, Ctx, Reply};
 use crate::resp::Proto;
 use crate::shard::{MemberEvent, MembershipEntry, RECORD_PREFIX};
@@ -34,7 +34,10 @@ fn ping(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     if args.left() > 1 {
         return Err(args.wrong_arity());
     }
-    cx.check_keyspace_is_available()?;
+    // A gateway's client can still use the other shards.
+    if !(cx.client.flags.contains(ClientFlags::GATEWAY) && cx.is_sharded()) {
+        cx.check_keyspace_is_available()?;
+    }
     if cx.client.is_resp2_subscriber() {
         cx.out.array(2);
         cx.out.bulk(b"pong");
@@ -230,6 +233,7 @@ fn greet(cx: &mut Ctx<'_>) {
     let is_gateway = cx.client.flags.contains(ClientFlags::GATEWAY);
     let mode = if is_gateway { "standalone" } else { cx.server.mode() };
     let is_sentinel = cx.server.identity.is_sentinel;
+    let id = cx.client.shared.id | ids::mark(cx);
     let out = &mut *cx.out;
     let zone = &cx.settings.availability_zone;
     out.map(if is_sentinel { 6 } else { 7 } + usize::from(!zone.is_empty()));
@@ -240,7 +244,7 @@ fn greet(cx: &mut Ctx<'_>) {
     out.bulk(b"proto");
     out.int(if out.proto() == Proto::Resp3 { 3 } else { 2 });
     out.bulk(b"id");
-    out.int(cx.client.shared.id as i64);
+    out.int(id as i64);
     let role = if cx.server.replication.is_replica() && !is_gateway { "replica" } else { "master" };
     let fields = [("mode", mode), ("role", role)];
     for (key, value) in &fields[..if is_sentinel { 1 } else { 2 }] {

@@ -10,7 +10,7 @@ use crate::cluster::ClusterView;
 use crate::cluster::state::State;
 use crate::commands::admission::{AdmissionRequest, Refusal};
 use crate::commands::{Ctx, Registered};
-use crate::spec::{CmdError, Flags, Route};
+use crate::spec::{CmdError, Flags, Group, Route};
 use crate::state::ClientFlags;
 use crate::state::conditions::Condition;
 
@@ -28,6 +28,12 @@ pub fn is_retryable(error: &[u8]) -> bool {
     const CODES: [&str; 7] =
         ["MOVED ", "ASK ", "TRYAGAIN ", "CLUSTERDOWN ", "LOADING ", "READONLY ", "MASTERDOWN "];
     CODES.iter().any(|code| error.starts_with(code.as_bytes()))
+}
+
+/// Whether an admission error is due to another client's long script.
+#[must_use]
+pub fn is_busy(error: &[u8]) -> bool {
+    error.starts_with(b"BUSY ")
 }
 
 /// The first admission check of a gateway's session. Routing covers the requests with keys.
@@ -94,11 +100,18 @@ pub fn checked_flags(cx: &Ctx<'_>, command: &Registered, flags: Flags) -> Flags 
 }
 
 /// Whether a rejected request gets a refusal instead of its error. MULTI always does, because the
-/// commands after it would otherwise run one by one.
+/// commands after it would otherwise run one by one. BUSY is a refusal if the router may be able
+/// to move the request.
 #[must_use]
 pub fn applies(cx: &Ctx<'_>, command: Option<&Registered>, error: &CmdError) -> bool {
+    let is_refused = |command: &Registered| match command.route {
+        Route::Multi => true,
+        Route::Keys if command.spec.group != Group::Scripting => false,
+        Route::Keys | Route::Exec | Route::Any | Route::Clients => is_busy(&error.wire()),
+        _ => false,
+    };
     cx.client.flags.contains(ClientFlags::GATEWAY)
-        && (is_retryable(&error.wire()) || command.is_some_and(|it| it.route == Route::Multi))
+        && (is_retryable(&error.wire()) || command.is_some_and(is_refused))
 }
 
 /// Refuses the current request, which has had no effect, and sets the fence.

@@ -2,6 +2,7 @@
 //! requests. [`crate::gateway`] has the other end.
 
 pub mod fence;
+pub mod ids;
 pub mod peer;
 pub mod scan;
 pub(super) mod topology;
@@ -51,6 +52,13 @@ pub(super) fn only_database_0(cx: &Ctx<'_>, text: &'static str) -> CmdError {
 #[must_use]
 pub fn is_script_flush(command: &Registered) -> bool {
     command.spec.name == "script|flush"
+}
+
+/// Whether the command with this full name passes only between nodes. The gateway's statistics omit
+/// such commands, so that a forwarded request counts once.
+#[must_use]
+pub fn is_internal(name: &[u8]) -> bool {
+    name.starts_with(b"peer|")
 }
 
 /// The error for a command with [`Route::Refused`].
@@ -116,6 +124,8 @@ pub(super) fn check_script_call(
     }
     let mut is_declared = true;
     if cx.is_sharded() {
+        // The router relies on this: it moves a script without keys, and WAIT ignores that script.
+        is_declared = declared.is_some() || !command.flags.contains(Flags::WRITE);
         each_routed_key(command, request, |key| is_declared &= Some(Slot::of(key)) == declared);
     }
     is_declared.then_some(()).ok_or(UNDECLARED_KEY)

@@ -20,6 +20,7 @@ use crate::base::number::parse_i64;
 use crate::base::{Millis, NodeId, Slot};
 use crate::commands::admission::{self, Latest};
 use crate::commands::gateway::fence::USES_DATA;
+use crate::commands::gateway::ids::FOREIGN;
 use crate::commands::gateway::{not_offered, scan::Cursor};
 use crate::commands::scan::read_cursor;
 use crate::commands::server::slowlog;
@@ -59,8 +60,13 @@ pub(super) struct Modes {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ClientId {
     pub number: i64,
-    /// It came from another node than the first primary.
-    pub has_moved: bool,
+}
+
+impl ClientId {
+    /// Whether it came from another node than the first primary.
+    pub fn has_moved(self) -> bool {
+        self.number & FOREIGN as i64 != 0
+    }
 }
 
 /// The result of planning a request.
@@ -363,13 +369,14 @@ fn or(targets: Vec<Target>, fallback: Target) -> Vec<Target> {
 #[cfg(test)]
 mod tests {
     use crate::commands::Table;
-    use crate::spec::Route;
+    use crate::spec::{Flags, Route};
 
     #[test]
     fn every_command_has_a_route() {
         let all = Table::get().all().iter();
         let lacking = all.filter(|command| match command.spec.route() {
             None => true,
+            Some(Route::Any) if command.flags.contains(Flags::WRITE) => true,
             Some(Route::Split(_)) => !matches!(command.key_range, Some((1, ..0, _))),
             Some(Route::First | Route::Any | Route::AllShards(_) | Route::Answering(_)) => {
                 command.has_keys

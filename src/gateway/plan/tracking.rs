@@ -27,7 +27,7 @@ impl Planner<'_, '_> {
             let name = option.to_ascii_uppercase();
             let has_value = matches!(&name[..], b"REDIRECT" | b"PREFIX");
             match (&name[..], has_value.then(|| rest.next()).flatten()) {
-                (b"REDIRECT", Some(id)) if self.is_sharded() => {
+                (b"REDIRECT", Some(id)) if self.is_sharded() || self.is_own_moved_id(id) => {
                     let own = self.modes.id.filter(|own| parse_i64(id) == Some(own.number));
                     options.recipient = Recipient::Own(own.ok_or(NO_REDIRECT)?.number);
                     *id = home_id.as_bytes();
@@ -50,6 +50,13 @@ impl Planner<'_, '_> {
         let part = (session_of(options.recipient), Payload::Encoded(encode_command(&args)));
         self.modes.next_tracking = Some(Box::new(options));
         Ok(self.add((Kind::Tracking, call.command.flags), Reply::Relayed, [part]))
+    }
+
+    /// Whether this is the client's own ID, and the home session must stand in for the primary of a
+    /// single shard, which does not know that ID.
+    fn is_own_moved_id(&self, id: &[u8]) -> bool {
+        self.modes.recipient() != Recipient::OnFirst
+            && self.modes.id.is_some_and(|own| own.has_moved() && parse_i64(id) == Some(own.number))
     }
 
     pub(super) fn tracking_state(&mut self, call: &Call<'_>) -> Planned {

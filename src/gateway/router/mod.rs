@@ -17,7 +17,7 @@ use std::rc::Rc;
 pub(crate) use self::losses::LinkFailure;
 use self::stream::{Stream, UNLIMITED};
 use super::link::{Link, Remote};
-use super::plan::{Modes, Planned, Planner};
+use super::plan::{ClientId, Modes, Planned, Planner};
 use super::pushes::Deferred;
 use super::retry::Retry;
 use super::round::{Kind, Round, Target, least};
@@ -366,11 +366,12 @@ impl<T: Default> Router<T> {
             return self.close(Closure::LostLink);
         }
         let is_subscribing = round.kind == Some(Kind::Subscribe);
-        // On a single shard, REDIRECT may name this connection. An ID from another node would send
-        // its invalidations to a different client.
-        if (is_subscribing || self.modes.recipient() == Recipient::OnFirst)
+        // On a single shard, REDIRECT may name this connection. The primary does not know an ID
+        // from another node, so the client must reconnect to get a new one.
+        if is_subscribing
+            && !matches!(self.modes.recipient(), Recipient::Own(_))
             && cx.settings.cluster_single_shard
-            && self.modes.id.is_some_and(|id| id.has_moved)
+            && self.modes.id.is_some_and(ClientId::has_moved)
         {
             return self.close(Closure::PrimaryChanged);
         }

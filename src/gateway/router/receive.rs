@@ -3,7 +3,8 @@
 use super::stream::UNLIMITED;
 use super::{Closure, HOME, Router};
 use crate::base::Millis;
-use crate::commands::gateway::fence::is_retryable;
+use crate::commands::gateway::fence::{is_busy, is_retryable};
+use crate::commands::gateway::ids::FOREIGN;
 use crate::gateway::link::Event;
 use crate::gateway::plan::ClientId;
 use crate::gateway::pushes::{self, Push, ShardChange};
@@ -84,12 +85,20 @@ impl<T: Default> Router<T> {
                 reply = b"";
             }
             Some(Kind::ClientId) => {
-                let has_moved = !self.layout.is_first(link.node);
-                self.modes.id =
-                    scanner::integer(reply).map(|number| ClientId { number, has_moved });
+                // A node of release 0.3.0 does not mark its IDs itself.
+                let mark = if self.layout.is_first(link.node) { 0 } else { FOREIGN as i64 };
+                self.modes.id = scanner::integer(reply).map(|it| ClientId { number: it | mark });
+                if let Some(ClientId { number }) = self.modes.id {
+                    return self.deliver(index, format!(":{number}\r\n").as_bytes());
+                }
             }
             _ => {}
         }
+        self.deliver(index, reply);
+    }
+
+    #[inline(always)]
+    fn deliver(&mut self, index: usize, reply: &[u8]) {
         match self.discards_replies() {
             true => self.round.set(index, State::Lost),
             false => self.round.answer(index, reply, &mut self.out),
@@ -100,7 +109,12 @@ impl<T: Default> Router<T> {
     fn on_refusal(&mut self, at: usize, index: usize, frame: &[u8], now: Millis) {
         let node = self.links[at].node;
         let mut refusal = Refusal::of_frame(frame, node);
+        // BUSY is no outage, because the node may still serve its other slots.
+        let is_busy = is_busy(refusal.reason.as_bytes());
+        let moves =
+            is_busy && self.round.parts[index].target == Target::Any && self.pass_over(node);
         match &mut self.round.parts[index].payload {
+            _ if moves => {}
             // A refusal may carry a request to send instead of the original. A blocked XREAD uses
             // this to continue from the ID that its `$` stood for.
             payload if is_retryable(refusal.reason.as_bytes()) => {
@@ -108,7 +122,7 @@ impl<T: Default> Router<T> {
                     *payload = Payload::Encoded(request.to_vec());
                 }
             }
-            Payload::Call { was_missing: was_missing @ false, .. } => {
+            Payload::Call { was_missing: was_missing @ false, .. } if !is_busy => {
                 *was_missing = true;
                 refusal.cause = Cause::MissingScript;
             }

@@ -16,6 +16,7 @@ use self::number::Number;
 use super::SECTIONS;
 use super::field::{Field, Lines, Source, Value};
 use super::rule::Rule;
+use crate::commands::gateway::is_internal;
 
 /// One node's names and values: the lines of a section, or the subfields of a line.
 type Pairs<'a> = Vec<(&'a str, &'a str)>;
@@ -122,7 +123,9 @@ impl Answers<'_> {
     fn write_subfields(&self, field: &Field, usual: Rule, lines: &mut Lines) {
         let mut items: BTreeMap<_, Vec<Pairs<'_>>> = BTreeMap::new();
         for &(name, text) in self.nodes.iter().copied().flatten() {
-            let Some(item) = field.item_of(name) else { continue };
+            let Some(item) = field.item_of(name).filter(|it| !is_internal(it.as_bytes())) else {
+                continue;
+            };
             let subfields = text.split(',').filter_map(|subfield| subfield.split_once('='));
             // The number sorts `db2` before `db10`.
             items.entry((item.parse::<u32>().ok(), name)).or_default().push(subfields.collect());
