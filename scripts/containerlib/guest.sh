@@ -13,7 +13,7 @@ shift
 guest=$(realpath -m "${CARGO_TARGET_DIR:-target}/container-guest")
 
 # On a newer processor, the guest would copy memory with instructions that QEMU emulates slowly.
-qemu=(qemu-system-x86_64 -cpu 'Nehalem,+rdrand' -smp 2 -m 6G -nodefaults -nic none -display none
+qemu=(qemu-system-x86_64 -cpu 'Nehalem,+rdrand' -m 6G -nodefaults -nic none -display none
     -serial stdio -no-reboot -kernel "$guest/vmlinuz")
 
 # Inside some virtual machines KVM opens but its guest hangs, so only a boot shows that it works.
@@ -49,8 +49,12 @@ if ! cmp --quiet scripts/containerlib/disk.sh "$guest/built-by"; then
 fi
 
 # With one thread per processor under QEMU 7.2, the guest can lock up when a container starts.
-accelerator=tcg,thread=single
-! kvm_works || accelerator=kvm
+# Processors that share a thread spend most of their time waiting for each other, so it gets one.
+accelerator=tcg
+if kvm_works; then
+    accelerator=kvm
+    qemu+=(-smp 2)
+fi
 
 layers=$(cat Dockerfile LICENSE packaging/docker/* | cksum)
 if [ "$layers" != "$(cat "$guest/layers" 2>/dev/null)" ]; then

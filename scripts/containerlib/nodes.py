@@ -15,7 +15,7 @@ from containerlib.clients import Connection, Endpoint, Outcome
 LIMIT = "256m"
 # Only keys with a TTL are evicted, so the keys that the trials read stay, and all replies are known.
 SETTINGS = f"""
-    --maxmemory 75% --maxmemory-policy volatile-adaptive --gateway-port {GATEWAY_PORT}
+    --worker-threads 2 --maxmemory 75% --maxmemory-policy volatile-adaptive --gateway-port {GATEWAY_PORT}
     --cluster-enabled yes --cluster-node-timeout 60000 --cluster-replica-no-failover yes
     --repl-diskless-sync-delay 0 --repl-diskless-load flushdb --auto-aof-rewrite-percentage 0
 """.split()

@@ -112,6 +112,7 @@ fn prompt_readers_of_large_replies_are_delayed_and_not_closed() {
         for (request, reply) in [
             (&["GET", "{b}value"][..], value.clone()),
             (&["LRANGE", "{b}list", "0", "-1"], Value::Array(vec![value.clone()])),
+            (&["EVAL", "return redis.call('GET', '{b}value')", "1", "{b}none"], value.clone()),
             (&["MGET", "{b}value", other], Value::Array(vec![value.clone(); 2])),
         ] {
             let mut clients = connect(port, CLIENTS);
@@ -185,9 +186,9 @@ fn stalled_readers_of_copies_are_closed_once_no_room_is_left() {
     eventually("requests wait", || cache.total("memory_budget_waiting_clients") > 0);
     let mut quiet = Client::connect(port);
     assert!(quiet.run("GET {b}value") == bulk(&value()));
+    assert!(quiet.run("LINDEX {b}list 0") == bulk(&value()));
     assert!(cache.total("memory_budget_waiting_clients") > 0, "it has not waited for them");
-    eventually("all have run", || cache.total("memory_budget_waiting_clients") == 0);
-    assert!(cache.total("memory_budget_closed_clients") > 0);
+    eventually("some are closed", || cache.total("memory_budget_closed_clients") > 0);
     cache.check_peaks("stalled readers");
 }
 

@@ -1,7 +1,9 @@
 //! The memory account's check before each request: see [`crate::state::account::Pace`].
 //!
 //! A reply's size is unknown until its request has run, so the check estimates it from the values
-//! of the request's keys. A request that needs admission releases its locks before it waits.
+//! of the request's keys. A script or KEYS, for example, can exceed that estimate, so an exhausted
+//! account trusts it only for commands that cannot. A request that needs admission releases its
+//! locks before it waits.
 
 use crate::commands::{Ctx, Retry};
 use crate::engine::plan::Step;
@@ -39,12 +41,14 @@ fn copied_bytes(cx: &Ctx<'_>, step: &Step<'_>, keys: &[Key<'_>]) -> usize {
         return 0;
     };
     let is_fast = command.flags.contains(Flags::FAST);
-    if keys.is_empty() {
-        let reads_keys = step.flags.contains(Flags::READONLY) && !is_fast;
-        return if reads_keys || command.spec.plan == Plan::Script { usize::MAX } else { 0 };
-    }
     // A fast command without a count returns at most one element for each argument.
     let is_bounded = is_fast && command.count.is_none_or(|at| step.request.get(at).is_none());
+    let may_read_more =
+        matches!(command.spec.plan, Plan::Script | Plan::Transaction | Plan::Patterns)
+            || (command.flags.contains(Flags::READONLY) && !is_bounded);
+    if may_read_more && cx.client.pace.is_some_and(|pace| pace.is_strict) {
+        return usize::MAX;
+    }
     let copied = keys.iter().filter_map(|key| cx.db.peek(key)).map(|entry| {
         let bytes = entry.original_bytes();
         match entry.string() {
@@ -62,9 +66,10 @@ mod tests {
     use crate::engine::testing::Local;
     use crate::state::account::{Balance, Pace, SMALL_MAX};
 
-    /// Runs one turn in a short account. Returns whether it has ended to wait for admission.
-    fn waits(local: &mut Local, requests: &str, is_admitted: bool) -> bool {
-        let balance = Balance { capacity: 1 << 40, charged: 3 << 38, clients: 1 };
+    /// Runs one turn with so many eighths charged. Returns whether it has ended to wait for
+    /// admission.
+    fn waits(local: &mut Local, requests: &str, eighths: usize, is_admitted: bool) -> bool {
+        let balance = Balance { capacity: 1 << 40, charged: eighths << 37, clients: 1 };
         local.session.client.pace = Some(Pace::new(balance, is_admitted));
         local.session.parser().feed(format!("{requests}\r\n").as_bytes());
         local.session.run(&mut local.worker);
@@ -73,22 +78,29 @@ mod tests {
 
     #[test]
     fn only_requests_that_may_copy_much_wait_and_then_run_once() {
-        for (request, expected) in [
-            ("PING", false),
-            ("DBSIZE", false),
-            ("GET small", false),
-            ("GET shared", false),
-            ("LPOP list", false),
-            ("MULTI\r\nGET small\r\nEXEC", false),
-            ("HGET hash field", true),
-            ("MGET small small", true),
-            ("GETRANGE shared 0 -1", true),
-            ("LPOP list 100", true),
-            ("LRANGE list 0 -1", true),
-            ("KEYS *", true),
-            ("EVAL return 0", true),
-            ("MULTI\r\nLRANGE list 0 -1\r\nEXEC", true),
-        ] {
+        // Each request waits from this many eighths on.
+        let cases = [
+            ("PING", 8),
+            ("DBSIZE", 8),
+            ("GET small", 8),
+            ("GET shared", 8),
+            ("LPOP list", 8),
+            ("MULTI\r\nGET small\r\nEXEC", 6),
+            ("HGET hash field", 5),
+            ("MGET small small", 5),
+            ("GETRANGE shared 0 -1", 5),
+            ("LPOP list 100", 5),
+            ("LRANGE list 0 -1", 5),
+            ("KEYS *", 6),
+            ("SRANDMEMBER none -1000", 6),
+            ("SORT none GET *", 6),
+            ("SET small v", 8),
+            ("EVAL return 0", 6),
+            ("MULTI\r\nLRANGE list 0 -1\r\nEXEC", 5),
+        ];
+        for ((request, from), eighths) in
+            cases.into_iter().flat_map(|it| [4, 5, 6].map(|at| (it, at)))
+        {
             let mut local = Local::default();
             for (key, len) in [("small", 16_000), ("shared", 1 << 20)] {
                 local.run(&["SET", key, &"v".repeat(len)]);
@@ -96,8 +108,8 @@ mod tests {
             local.run(&["HSET", "hash", "field", &"v".repeat(SMALL_MAX + 1)]);
             (0..100).for_each(|_| drop(local.run(&["RPUSH", "list", &"v".repeat(1000)])));
             let requests = format!("INCR n\r\n{request}\r\nINCR n");
-            assert_eq!(waits(&mut local, &requests, false), expected, "{request}");
-            assert!(!waits(&mut local, "", true));
+            assert_eq!(waits(&mut local, &requests, eighths, false), eighths >= from, "{request}");
+            assert!(!waits(&mut local, "", eighths, true));
             assert_eq!(local.feed(b"").len(), requests.lines().count(), "{request}");
             local.check("GET n => \"2\"");
         }

@@ -54,8 +54,8 @@ pub enum End {
 enum Turn {
     None,
     Waiting,
-    /// The link may write one frame, however full the output is.
-    Granted,
+    /// The link may write one frame of up to this length, however full the output is.
+    Granted(usize),
 }
 
 #[derive(Debug)]
@@ -327,7 +327,7 @@ impl Trunk {
             && let Some((id, len)) = self.waiting.pop_front()
         {
             if let Some(link) = self.links.get_mut(&id) {
-                link.turn = Turn::Granted;
+                link.turn = Turn::Granted(len);
                 link.waker.wake_by_ref();
                 promised += len;
             }
@@ -441,17 +441,19 @@ impl Trunk {
         }
         link.waker.clone_from(waker);
         let wanted: usize = slices.iter().map(|slice| slice.len()).sum();
-        let len = wanted.min(link.credit.saturating_sub(withheld)).min(PAYLOAD_MAX);
+        let mut len = wanted.min(link.credit.saturating_sub(withheld)).min(PAYLOAD_MAX);
         match link.turn {
             _ if link.credit <= withheld => return Poll::Pending,
             Turn::Waiting => return Poll::Pending,
             Turn::None if !is_free => {
                 link.turn = Turn::Waiting;
-                self.waiting.push_back((id, len));
+                self.waiting.push_back((id, wanted.min(WINDOW - withheld).min(PAYLOAD_MAX)));
                 return Poll::Pending;
             }
-            Turn::None | Turn::Granted => link.turn = Turn::None,
+            Turn::None => {}
+            Turn::Granted(len_max) => len = len.min(len_max),
         }
+        link.turn = Turn::None;
         link.credit -= len;
         self.output.begin(Kind::Data, id, len);
         let end = self.output.bytes.len() + len;
@@ -468,6 +470,11 @@ impl Trunk {
         if link.end.is_none() && !std::mem::replace(&mut link.is_abandoned, true) {
             self.output.frame(Kind::Abandon, id, &[]);
         }
+    }
+
+    /// Whether the peer would take more bytes of the link.
+    pub fn has_credit(&mut self, id: LinkId) -> bool {
+        self.link(id).credit > WINDOW - self.peer_window
     }
 
     pub fn has_ended(&mut self, id: LinkId) -> bool {

@@ -189,3 +189,15 @@ fn link_keeps_to_each_window_and_never_stops_for_good() {
         }
     }
 }
+
+#[test]
+fn output_stays_bounded_when_the_window_grows_while_links_wait() {
+    let (mut gateway, mut node, ids) = pair(600);
+    for window in [WINDOW_MIN, WINDOW] {
+        gateway.set_window(window);
+        pass(&mut gateway, &mut node);
+        let written: usize = ids.iter().map(|&id| fill(&mut node, id)).sum();
+        assert!(written <= OUTPUT_TARGET + PAYLOAD_MAX, "{written}");
+        pass(&mut node, &mut gateway);
+    }
+}

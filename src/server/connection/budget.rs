@@ -10,7 +10,9 @@ use super::endpoint::Endpoint;
 use crate::engine::Progress;
 use crate::resp::Parser;
 use crate::server::net::SocketBuffers;
-use crate::state::account::{ACCOUNT, Admission, Charge, Holding, PORTION_MIN, Pace, SMALL_MAX};
+use crate::state::account::{
+    ACCOUNT, Admission, Charge, Holding, PORTION_MIN, Pace, SMALL_MAX, Unfilled,
+};
 use crate::state::{ClientFlags, Mail};
 
 /// Input up to this size is worth copying, to free the rest of its buffer.
@@ -20,10 +22,15 @@ const SHRUNK_MAX: usize = 128 * 1024;
 #[derive(Debug, Default)]
 pub(super) struct Budget {
     charge: Charge,
+    unfilled: Unfilled,
     admission: Admission<'static>,
     socket: SocketBuffers,
     /// The memory that a gateway connection has outside its session.
     pub relayed: Holding,
+    /// The bytes of the copies that it will make of them.
+    pub relayed_copies: usize,
+    /// The bytes that have been read since the backlog was last empty.
+    read_ahead: usize,
     /// The account's portion when the task was last woken.
     pub portion: usize,
     /// At most this much of the unsent output consists of pushes.
@@ -134,7 +141,9 @@ impl Connection {
         if let Some(stream) = self.endpoint.socket() {
             budget.socket.after_writes(stream, budget.portion);
         }
-        let reserved = budget.admission.follow(held, self.session.needs_admission());
+        let reserved =
+            budget.admission.follow(held, self.session.needs_admission()) + budget.relayed_copies;
+        budget.unfilled.set(reserved);
         let in_socket = budget.socket.unsent + budget.socket.unread;
         let bytes = held.total + reserved + in_socket;
         budget.charge.set(bytes);
@@ -187,21 +196,26 @@ impl Connection {
         let taken = shared.net_out_bytes.get().wrapping_sub(budget.socket.unsent as u64);
         let sent = shared.net_in_bytes.get();
         let before = std::mem::replace(&mut budget.moved, (taken, sent));
-        budget.is_stalled =
-            taken == before.0 && (self.backlog.is_some() || budget.socket.unsent > 0);
+        let waits_for_trunk = self.backlog.is_some()
+            && matches!(&self.endpoint, Endpoint::Link(link) if link.has_credit());
+        budget.is_stalled = !waits_for_trunk
+            && taken == before.0
+            && (self.backlog.is_some() || budget.socket.unsent > 0);
         if sent == before.1 {
             budget.admission.cancel_reservation();
         }
-        budget.waited_reviews = if is_waiting {
-            budget.waited_reviews + 1
-        } else {
-            budget.waited_reviews.saturating_sub(1)
+        let has_input = budget.socket.unread + self.endpoint.unread() > 0;
+        budget.waited_reviews = match is_waiting && has_input && !self.session.needs_admission() {
+            true => budget.waited_reviews + 1,
+            false => budget.waited_reviews.saturating_sub(1),
         };
-        let waits_for_node = budget.waited_reviews > 0
-            || budget.socket.unread > 0
+        let waits_for_node = is_waiting
+            || waits_for_trunk
+            || has_input
             || self.progress != Progress::NeedsInput
             || self.session.client.flags.contains(ClientFlags::BLOCKED);
-        match budget.is_stalled || (budget.moved == before && !waits_for_node) {
+        let is_silent = budget.moved == before && budget.waited_reviews == 0;
+        match is_silent && (budget.is_stalled || !waits_for_node) {
             true => drop(shared.stalled_reviews.fetch_add(1, Relaxed)),
             false => shared.stalled_reviews.store(0, Relaxed),
         }
@@ -209,7 +223,9 @@ impl Connection {
 
     #[inline]
     pub(super) fn note_read(&mut self, bytes: usize) {
-        if let (Some(budget), Some(stream)) = (&mut self.budget, self.endpoint.socket()) {
+        let Some(budget) = &mut self.budget else { return };
+        budget.read_ahead = if self.backlog.is_some() { budget.read_ahead + bytes } else { 0 };
+        if let Some(stream) = self.endpoint.socket() {
             budget.socket.note_read(stream, bytes, ACCOUNT.receive_buffer.load(Relaxed));
         }
     }
@@ -242,14 +258,15 @@ impl Connection {
 
     /// Whether the connection must add no replies until its client has read more.
     #[inline]
-    pub(super) fn must_drain(&mut self) -> bool {
+    pub(super) fn must_drain(&self) -> bool {
         self.is_backed_up() && !self.prefers_replies()
     }
 
-    /// Whether the pipeline of a stalled client takes less memory as replies than as requests.
-    pub(super) fn prefers_replies(&mut self) -> bool {
-        let input = self.session.parser().buffered() + self.relayed.input;
-        self.is_stalled() && input > self.retained().max(SMALL_MAX)
+    /// Whether to run the pipeline of a stalled client, because its replies are not much larger
+    /// than its requests. The parser's one buffer would need twice their size to grow.
+    pub(super) fn prefers_replies(&self) -> bool {
+        let read = self.budget.as_ref().map_or(0, |budget| budget.read_ahead);
+        self.is_stalled() && read > SMALL_MAX && self.retained() < 2 * read
     }
 
     fn unsent(&mut self) -> usize {

@@ -20,7 +20,7 @@ use super::{Connection, LARGE_OUTPUT, USUAL_INPUT};
 use crate::base::Millis;
 use crate::engine::Progress;
 use crate::state::ClientFlags;
-use crate::state::metrics::memory::{OutputShare, output_allowance};
+use crate::state::metrics::memory::{OutputShare, has_output_allowance, output_allowance};
 
 /// Beyond the allowance, a connection's output may grow by this much without a time limit, and by
 /// as much as the allowance during [`BURST`].
@@ -106,7 +106,7 @@ impl Connection {
         let client = &self.session.client;
         let relays =
             client.flags.contains(ClientFlags::GATEWAY) && !client.shared.is_gateway_link();
-        relays && limit > 0 && self.pending() as u64 > output_allowance(limit)
+        relays && has_output_allowance(limit) && self.pending() as u64 > output_allowance(limit)
     }
 
     /// Whether the connection must be closed, because its output grows beyond the allowance.

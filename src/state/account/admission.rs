@@ -7,10 +7,11 @@ use parking_lot::Mutex;
 use super::queue::{Queue, Ticket};
 use super::{ACCOUNT, Balance, SMALL_MAX};
 
-/// The bounds of the bytes that one admission reserves. A larger request is admitted in steps, so
-/// a client that only announces a huge value delays no other.
+/// The least that one admission reserves.
 const RESERVED_MIN: usize = 64 * 1024;
-const RESERVED_MAX: usize = 2 << 20;
+/// It reserves at most this much for each byte that has arrived, so a client that only announces a
+/// huge value delays no other.
+const RESERVED_PER_BYTE: usize = 64;
 
 /// The memory of a connection, in bytes.
 #[derive(Clone, Copy, Debug, Default)]
@@ -28,6 +29,12 @@ impl Holding {
     #[must_use]
     pub fn is_small(self) -> bool {
         self.collected + self.missing <= SMALL_MAX
+    }
+
+    /// The bytes to reserve. A small addition covers the arguments behind a large one.
+    fn wanted(self) -> usize {
+        let credible = self.missing.min(self.collected.saturating_mul(RESERVED_PER_BYTE));
+        (credible + SMALL_MAX).max(RESERVED_MIN)
     }
 }
 
@@ -106,6 +113,7 @@ impl<'a> Admission<'a> {
             has_entered: false,
             is_waiting: false,
         });
+        let balance = Balance { charged: balance.charged + held.wanted(), ..balance };
         if std::mem::replace(&mut work.has_entered, balance.is_short()) && !balance.is_short() {
             self.queue.lock().leave(work.ticket);
         }
@@ -117,8 +125,7 @@ impl<'a> Admission<'a> {
     pub fn reserve(&mut self, held: Holding) {
         if let Some(work) = &mut self.work {
             work.collected = held.collected;
-            // A further small amount covers the arguments behind a large one.
-            let wanted = (held.missing + SMALL_MAX).clamp(RESERVED_MIN, RESERVED_MAX);
+            let wanted = held.wanted();
             work.allowed = held.collected + wanted;
             work.expected = held.collected + wanted.max(held.missing);
         }

@@ -49,6 +49,7 @@ pub static ACCOUNT: Account = Account {
     refuses_clients: AtomicBool::new(false),
     reviews: AtomicU64::new(0),
     charged: CachePadded(AtomicIsize::new(0)),
+    unfilled: CachePadded(AtomicUsize::new(0)),
     queue: CachePadded(Mutex::new(Queue::new())),
 };
 
@@ -69,6 +70,8 @@ pub struct Account {
     pub reviews: AtomicU64,
     /// The sum of all [`Charge`]s, apart from what workers have not reported. It can be negative.
     charged: CachePadded<AtomicIsize>,
+    /// The sum of all [`Unfilled`] bytes.
+    unfilled: CachePadded<AtomicUsize>,
     queue: CachePadded<Mutex<Queue>>,
 }
 
@@ -94,6 +97,12 @@ impl Account {
             charged: self.charged(),
             clients: self.clients.load(Relaxed),
         }
+    }
+
+    /// The charged bytes that are in use, so that a sample of the container includes them.
+    #[must_use]
+    pub fn filled(&self) -> usize {
+        self.charged().saturating_sub(self.unfilled.load(Relaxed))
     }
 
     /// Sets the capacity, or turns the account off. Passes on an overdraft that is not being used.
@@ -224,6 +233,27 @@ impl Drop for Charge {
     }
 }
 
+/// The part of a [`Charge`] that is reserved for data that does not exist yet.
+#[derive(Debug, Default)]
+pub struct Unfilled(usize);
+
+impl Unfilled {
+    #[inline]
+    pub fn set(&mut self, bytes: usize) {
+        let bytes = bytes - bytes % UNREPORTED_MAX;
+        let before = std::mem::replace(&mut self.0, bytes);
+        if before != bytes {
+            ACCOUNT.unfilled.fetch_add(bytes.wrapping_sub(before), Relaxed);
+        }
+    }
+}
+
+impl Drop for Unfilled {
+    fn drop(&mut self) {
+        self.set(0);
+    }
+}
+
 /// The account's limits on one turn of a session.
 #[derive(Clone, Copy, Debug)]
 pub struct Pace {
@@ -233,6 +263,8 @@ pub struct Pace {
     charged_max: usize,
     /// If set, the turn runs no request whose reply may copy more bytes than this.
     pub copied_max: Option<u32>,
+    /// Only a reply with a certain bound counts as small, because estimates can be wrong.
+    pub is_strict: bool,
     /// The turn has ended before such a request.
     pub needs_admission: bool,
 }
@@ -247,6 +279,7 @@ impl Pace {
             charged_max: (balance.capacity / 2).max(balance.charged + portion),
             copied_max: (balance.is_short() && !is_admitted)
                 .then(|| balance.small_reply_max() as u32),
+            is_strict: balance.is_exhausted(),
             needs_admission: false,
         }
     }

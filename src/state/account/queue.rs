@@ -1,7 +1,9 @@
 //! The queue of connections that wait for admission, and the right to overdraw, without I/O.
 //!
 //! The oldest ticket goes first. A connection keeps its ticket until its work is done, so a large
-//! transaction finishes, and releases its memory, before the next one grows.
+//! transaction finishes, and releases its memory, before the next one grows. But old tickets may
+//! belong to a crowd of stalled clients. So whenever one wastes its turn, the newest tickets go
+//! first for as long.
 
 use std::collections::BTreeMap;
 use std::task::Waker;
@@ -12,7 +14,7 @@ use crate::base::Millis;
 /// A connection that has not used its right to overdraw for this long loses it. It may be waiting
 /// for its client or for another node, which may in turn be waiting for this node.
 pub(super) const UNUSED_MAX: Millis = Millis(20);
-/// The same in an exhausted account. In this time, stalled clients are closed.
+/// The same in an exhausted account. Stalled clients are closed before a few such turns add up.
 pub(super) const UNUSED_MAX_IF_EXHAUSTED: Millis = Millis(1000);
 
 /// When a connection first asked for admission, and its client ID.
@@ -24,11 +26,19 @@ pub(super) struct Queue {
     waiters: BTreeMap<Ticket, Waker>,
     /// The connection that may overdraw, and the first tick after it last did.
     overdraft: Option<(Ticket, Option<Millis>)>,
+    newest_first_until: Option<Millis>,
+    /// The time of the latest tick.
+    now: Millis,
 }
 
 impl Queue {
     pub const fn new() -> Queue {
-        Queue { waiters: BTreeMap::new(), overdraft: None }
+        Queue {
+            waiters: BTreeMap::new(),
+            overdraft: None,
+            newest_first_until: None,
+            now: Millis::ZERO,
+        }
     }
 
     pub fn waiting(&self) -> usize {
@@ -55,15 +65,25 @@ impl Queue {
     }
 
     pub fn tick(&mut self, now: Millis, balance: Balance) {
+        self.now = now;
         let Some((_, used_at)) = &mut self.overdraft else { return };
         let unused_max = if balance.is_exhausted() { UNUSED_MAX_IF_EXHAUSTED } else { UNUSED_MAX };
-        if !balance.is_short() || now.since(*used_at.get_or_insert(now)) >= unused_max {
+        let is_wasted = now.since(*used_at.get_or_insert(now)) >= unused_max;
+        if is_wasted {
+            self.newest_first_until = self.newest_first_until.is_none().then(|| now + unused_max);
+        }
+        if is_wasted || !balance.is_short() {
             self.pass_on();
         }
     }
 
     fn pass_on(&mut self) {
-        self.overdraft = self.waiters.pop_first().map(|(ticket, waker)| {
+        self.newest_first_until.take_if(|until| *until < self.now);
+        let next = match self.newest_first_until {
+            Some(_) => self.waiters.pop_last(),
+            None => self.waiters.pop_first(),
+        };
+        self.overdraft = next.map(|(ticket, waker)| {
             waker.wake();
             (ticket, None)
         });

@@ -103,7 +103,7 @@ fn all_requests_finish_within_the_capacity_beside_clients_that_stop() {
 }
 
 #[test]
-fn unused_overdraft_passes_to_the_oldest_ticket() {
+fn unused_overdraft_passes_to_the_newest_ticket_and_then_to_the_oldest() {
     for (charged, wait) in [(24 * MB - 1, UNUSED_MAX), (24 * MB, UNUSED_MAX_IF_EXHAUSTED)] {
         let balance = Balance { capacity: CAPACITY, charged, clients: 3 };
         let mut queue = Queue::new();
@@ -114,6 +114,9 @@ fn unused_overdraft_passes_to_the_oldest_ticket() {
         queue.tick(wait, balance);
         assert_eq!(queue.waiting(), 2);
         queue.tick(wait + Millis(1), balance);
+        assert_eq!(enter(&mut queue), [false, true, false]);
+        queue.tick(wait + wait, balance);
+        queue.tick(wait + wait + wait, balance);
         assert_eq!(enter(&mut queue), [false, false, true]);
     }
 }

@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use super::exempt::{Corrector, Exempt, Sample};
 use crate::base::{CachePadded, Millis};
 use crate::state::Server;
+use crate::state::account::ACCOUNT;
 use crate::state::leaks::{Leaks, Resource};
 use crate::types::memory::allocated;
 
@@ -71,17 +72,24 @@ pub fn output_allowance(maxmemory: u64) -> u64 {
     (maxmemory / 10).max(16 << 20)
 }
 
+/// Whether the allowance applies. In a container with little more room than that, the memory
+/// account alone limits the output.
+#[must_use]
+pub fn has_output_allowance(maxmemory: u64) -> bool {
+    maxmemory > 0 && ACCOUNT.balance().capacity as u64 / 8 >= output_allowance(maxmemory)
+}
+
 impl Server {
     /// Whether the unsent output of all connections exceeds the free memory and the allowance.
     #[inline]
     #[must_use]
     pub fn has_too_much_output(&self, maxmemory: u64) -> bool {
         let unsent = self.memory.unsent_output();
-        if unsent == 0 {
+        if unsent == 0 || !has_output_allowance(maxmemory) {
             return false;
         }
         let free = maxmemory.saturating_sub(self.keyspace.accounting().used());
-        maxmemory > 0 && unsent > free.saturating_add(output_allowance(maxmemory))
+        unsent > free.saturating_add(output_allowance(maxmemory))
     }
 
     /// Whether a value of this size would exceed `maxmemory` even if all keys were evicted.

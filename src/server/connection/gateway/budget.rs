@@ -12,8 +12,18 @@ use crate::state::account::{Holding, SMALL_MAX};
 /// The gateway copies what it has collected: a request to its link, and a merged reply to its
 /// client. The copy is charged in advance.
 const COPIES: usize = 2;
+/// From this portion on, the router buffers whole frames, which is faster.
+const PLENTY: usize = 4 << 20;
 
 impl Gateway {
+    /// Called whenever the task is woken.
+    #[inline]
+    pub(super) fn follow_account(&mut self) {
+        self.home.follow_account();
+        let portion = self.portion();
+        self.router.set_portion(if portion < PLENTY { portion } else { usize::MAX });
+    }
+
     /// The account's portion, or `usize::MAX` without a limit.
     #[inline]
     pub(super) fn portion(&self) -> usize {
@@ -31,9 +41,9 @@ impl Gateway {
         let from_home = self.home_output.as_ref().map_or(0, |queue| queue.owned_bytes());
         let output = router.held_bytes() + router.out.heap_bytes() + from_home;
         // The home session queues a transaction once more.
-        let copies = (COPIES - 1) * collected + router.queued_bytes();
+        budget.relayed_copies = (COPIES - 1) * collected + router.queued_bytes();
         budget.relayed = Holding {
-            total: input + output + copies,
+            total: input + output,
             collected: COPIES * collected,
             missing: COPIES * parser.missing(),
         };
@@ -45,7 +55,7 @@ impl Gateway {
         if self.home.budget.is_none() {
             return true;
         }
-        if self.router.is_busy() && !self.home.is_stalled() {
+        if self.router.is_busy() && (!self.home.is_stalled() || self.home.prefers_replies()) {
             let parser = &self.router.parser;
             return parser.buffered() + parser.missing() < self.portion().max(SMALL_MAX);
         }

@@ -106,8 +106,7 @@ impl Gateway {
         if self.home.suspended.is_some() {
             ready!(self.home.resume(cx));
         }
-        self.home.follow_account();
-        self.router.set_portion(self.portion());
+        self.follow_account();
         let outcome = self.serve(cx);
         self.settle();
         outcome

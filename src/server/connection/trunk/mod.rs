@@ -59,6 +59,10 @@ impl TrunkLink {
         self.trunk.borrow_mut().abandon(self.id);
     }
 
+    pub fn has_credit(&self) -> bool {
+        self.trunk.borrow_mut().has_credit(self.id)
+    }
+
     pub fn has_ended(&self) -> bool {
         self.trunk.borrow_mut().has_ended(self.id)
     }

@@ -11,8 +11,8 @@ use crate::state::account::{ACCOUNT, PORTION_MIN};
 use crate::state::{ClientFlags, ClientShared, Mail, Server};
 
 const REVIEW_INTERVAL: Millis = Millis(100);
-/// Without room, a client is closed once it has been stalled for this many reviews: one second.
-const STALLED_REVIEWS_MAX: u32 = 10;
+/// Without room, a client is closed once it has been stalled for this many reviews: three seconds.
+const STALLED_REVIEWS_MAX: u32 = 30;
 /// The time that closed clients get to release their memory, before further ones are closed.
 const RELEASE_TIME: Millis = Millis(20);
 /// The receive buffers of all clients may take `1 / RECEIVE_PART` of the room above `maxmemory`.
@@ -39,7 +39,7 @@ impl ClientBudget {
         }
     }
 
-    /// `charged` is the account's sum at the time of the observation.
+    /// `charged` is the part of the observed usage that is charged to the account.
     pub fn step(&mut self, server: &Server, now: Millis, seen: &Observation, charged: u64) {
         let was_on = ACCOUNT.is_on();
         let connections = server.clients.count() as u64;
@@ -56,7 +56,7 @@ impl ClientBudget {
             self.reviewed_at = now;
             ACCOUNT.reviews.fetch_add(1, Relaxed);
             let needs_review = |client: &ClientShared| !was_on || client.charged.load(Relaxed) > 0;
-            if !was_on || charged > 0 || ACCOUNT.waiting() > 0 {
+            if !was_on || ACCOUNT.charged() > 0 || ACCOUNT.waiting() > 0 {
                 server.clients.filter(needs_review).iter().for_each(|client| client.wake());
             }
         }

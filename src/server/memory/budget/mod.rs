@@ -113,7 +113,7 @@ impl Driver {
             seen = self.observe(now, limit);
         }
         self.report(&seen);
-        self.clients.step(&self.server, now, &seen, ACCOUNT.charged() as u64);
+        self.clients.step(&self.server, now, &seen, ACCOUNT.filled() as u64);
         let verdict = self.governor.step(now, &seen);
         let has_dropped = verdict.write_rate.is_some() && self.drop_stuck_replicas(&seen);
         self.pace_writers(&verdict, elapsed, &seen);
