@@ -28,8 +28,8 @@ fn client_side_caches_use_the_healthy_shards_and_keep_no_stale_value() {
     let readers = ["python caching_redis_py.py", "node caching_node_redis.js"]
         .map(|name| Reader { name, output: process(&command(&tools, cache.port(), name)) });
     cache.update(&TAGS, &readers);
-    for shard in 0..TAGS.len() {
-        let healthy: Vec<_> = TAGS.into_iter().filter(|tag| *tag != TAGS[shard]).collect();
+    for (shard, crashed) in TAGS.into_iter().enumerate() {
+        let healthy: Vec<_> = TAGS.into_iter().filter(|tag| *tag != crashed).collect();
         cache.wait_until_cached(shard, &readers);
         let starts = readers.each_ref().map(|reader| reader.results(&healthy).len());
         cache.crash(shard);
