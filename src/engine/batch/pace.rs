@@ -62,7 +62,6 @@ fn copied_bytes(cx: &Ctx<'_>, step: &Step<'_>, keys: &[Key<'_>]) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use crate::engine::testing::Local;
     use crate::state::account::{Balance, Pace, SMALL_MAX};
 

@@ -54,7 +54,7 @@ pub enum End {
 enum Turn {
     None,
     Waiting,
-    /// The link may write one frame of up to this length, however full the output is.
+    /// The link may write one frame of up to this length, ahead of those that wait.
     Granted(usize),
 }
 
@@ -332,10 +332,12 @@ impl Trunk {
                 promised += len;
             }
         }
-        // A link need not use its turn, so new output may not wake the driver for the other links.
-        if bytes.is_empty() && !self.waiting.is_empty() {
-            self.output.driver.wake_by_ref();
-        }
+    }
+
+    /// Whether the driver must call [`Trunk::advance`] again once the links have run. A link need
+    /// not use its turn, so new output may not wake the driver for the other links.
+    pub fn has_further_turns(&self) -> bool {
+        self.output.bytes.is_empty() && !self.waiting.is_empty()
     }
 
     /// Ends all links, because the socket has failed or is given up.
@@ -434,6 +436,7 @@ impl Trunk {
         waker: &Waker,
     ) -> Poll<Result<usize, End>> {
         let is_free = self.output.bytes.len() < OUTPUT_TARGET && self.waiting.is_empty();
+        let is_overfull = self.output.bytes.len() >= 2 * OUTPUT_TARGET;
         let withheld = WINDOW - self.peer_window;
         let link = self.link(id);
         if let Some(end) = &link.end {
@@ -448,6 +451,12 @@ impl Trunk {
             Turn::None if !is_free => {
                 link.turn = Turn::Waiting;
                 self.waiting.push_back((id, wanted.min(WINDOW - withheld).min(PAYLOAD_MAX)));
+                return Poll::Pending;
+            }
+            // The driver may have granted many rounds of turns before their links could run.
+            Turn::Granted(len_max) if is_overfull => {
+                link.turn = Turn::Waiting;
+                self.waiting.push_back((id, len_max));
                 return Poll::Pending;
             }
             Turn::None => {}

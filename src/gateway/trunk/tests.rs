@@ -201,3 +201,13 @@ fn output_stays_bounded_when_the_window_grows_while_links_wait() {
         pass(&mut node, &mut gateway);
     }
 }
+
+#[test]
+fn output_stays_bounded_when_links_use_their_turns_late() {
+    let (mut gateway, mut node, ids) = pair(100);
+    for _ in 0..3 {
+        let written: usize = ids.iter().map(|&id| fill(&mut node, id)).sum();
+        assert!((OUTPUT_TARGET..=2 * OUTPUT_TARGET + PAYLOAD_MAX).contains(&written), "{written}");
+        ids.iter().for_each(|_| pass(&mut node, &mut gateway));
+    }
+}

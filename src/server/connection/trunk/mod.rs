@@ -117,7 +117,7 @@ async fn drive(
         while budget.settle(&trunk) && recount.poll_tick(cx).is_ready() {}
         match trunk.is_finished() {
             true => Poll::Ready(Ok(())),
-            false if is_drained => Poll::Pending,
+            false if is_drained && !trunk.has_further_turns() => Poll::Pending,
             false => yield_to_others(cx).map(io::Result::Ok),
         }
     });
