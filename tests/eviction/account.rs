@@ -34,7 +34,9 @@ impl Cache {
         for key in ["{b}value", "{a}value"] {
             assert!(client.call(&["SET", key, &value()]).is_ok());
         }
-        assert!(client.call(&["SET", "{b}small", &value()[..16_000]]).is_ok());
+        for key in ["{b}small", "{c}small"] {
+            assert!(client.call(&["SET", key, &value()[..16_000]]).is_ok());
+        }
         assert_eq!(client.call(&["RPUSH", "{b}list", &value()]), Value::Int(1));
         for node in &nodes {
             eventually("it has the limit", || info_number(node, "cgroup_memory_limit") == limit);
@@ -106,11 +108,15 @@ fn unsent_in_sockets(port: u16) -> u64 {
 #[ignore = "slow"]
 fn prompt_readers_of_large_replies_are_delayed_and_not_closed() {
     let cache = Cache::start();
+    let piece = bulk(&value()[..16_000]);
     let value = bulk(&value());
     for (path, port) in cache.ports().into_iter().enumerate() {
         let other = if path == 0 { "{b}value" } else { "{a}value" };
+        let small = if path == 0 { "{b}small" } else { "{c}small" };
+        let many = [vec!["MGET"], ["{b}small", small].repeat(32)].concat();
         for (request, reply) in [
-            (&["GET", "{b}value"][..], value.clone()),
+            (&many[..], Value::Array(vec![piece.clone(); 64])),
+            (&["GET", "{b}value"], value.clone()),
             (&["LRANGE", "{b}list", "0", "-1"], Value::Array(vec![value.clone()])),
             (&["EVAL", "return redis.call('GET', '{b}value')", "1", "{b}none"], value.clone()),
             (&["MGET", "{b}value", other], Value::Array(vec![value.clone(); 2])),

@@ -221,6 +221,12 @@ impl<T: Default> Router<T> {
             || self.links[at].parts().any(|part| oldest.contains(&part))
     }
 
+    /// Whether the oldest request waits for the reply of another node.
+    pub fn awaits_other_node(&self) -> bool {
+        let oldest = self.round.oldest_parts();
+        self.links[HOME + 1..].iter().any(|link| link.parts().any(|part| oldest.contains(&part)))
+    }
+
     /// The bytes of requests that the router keeps.
     pub fn input_bytes(&self) -> usize {
         let unsent: usize = self.links.iter().map(|link| link.out.heap_bytes()).sum();

@@ -6,6 +6,7 @@
 use std::task::Context;
 
 use super::Gateway;
+use crate::gateway::HOME;
 use crate::server::connection::budget::shrink_if_needed;
 use crate::state::account::{Holding, SMALL_MAX};
 
@@ -80,10 +81,17 @@ impl Gateway {
         if self.home.pending() >= self.portion() && !self.home.prefers_replies() {
             return false;
         }
-        !self.router.would_hold(at) || {
-            self.count_relayed();
-            self.home.may_collect(cx)
+        if !self.router.would_hold(at) || self.is_empty_link(at) {
+            return true;
         }
+        self.count_relayed();
+        !(at == HOME && self.postpones_home()) && self.home.may_collect(cx)
+    }
+
+    /// Whether the home session's large reply must follow those of other nodes. Otherwise this node
+    /// could fill up with halves of replies, while another node is full of their other halves.
+    pub(super) fn postpones_home(&self) -> bool {
+        self.router.awaits_other_node()
     }
 
     /// Called before the task sleeps.

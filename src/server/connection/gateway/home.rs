@@ -31,12 +31,14 @@ impl Gateway {
     /// Runs the home session if it can run, and passes its output to the router. Pending while a
     /// script is suspended.
     pub(super) fn run_home(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let is_postponed = self.home.session.needs_admission() && self.postpones_home();
         let home = &mut self.home;
         // The router checks permissions with the session's user, which is reloaded only on a run.
         home.runnable |=
             home.context.worker.borrow().server.acl.version() != home.session.client.user_version;
         // A wait must be able to end, because other clients may be queued behind it.
-        let mut may_run = self.home_output.is_none() || home.progress == Progress::Waiting;
+        let mut may_run =
+            (self.home_output.is_none() && !is_postponed) || home.progress == Progress::Waiting;
         let wants_to_run = home.runnable && may_run && !home.is_held_up();
         may_run &= !wants_to_run || home.may_run(cx);
         if wants_to_run && may_run {

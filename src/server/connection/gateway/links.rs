@@ -183,6 +183,12 @@ impl Gateway {
         unread.sum()
     }
 
+    /// Whether a read of this link is known to return no bytes.
+    pub(super) fn is_empty_link(&self, at: usize) -> bool {
+        let transport = &self.router.links[at].transport;
+        matches!(transport, Transport::Open(Wire::Trunk(link), _) if link.unread() == 0)
+    }
+
     /// Calls `visit` with the index of each link to another node, and reports its failures.
     #[inline]
     fn each_link(&mut self, mut visit: impl FnMut(&mut Gateway, usize) -> Result<(), LinkFailure>) {
