@@ -62,6 +62,8 @@ impl Program {
     #[must_use]
     pub fn start(directory: &Path, args: &[&str]) -> Program {
         let output = directory.join("output");
+        // An earlier program may still write to the old file.
+        drop(fs::remove_file(&output));
         let file = File::create(&output).expect("a writable directory");
         let mut command = Command::new(args[0]);
         command.args(&args[1..]).current_dir(directory).stdin(Stdio::null());
