@@ -34,7 +34,7 @@ impl Cache {
         for key in ["{b}value", "{a}value"] {
             assert!(client.call(&["SET", key, &value()]).is_ok());
         }
-        for key in ["{b}small", "{c}small"] {
+        for key in ["{a}small", "{b}small", "{c}small"] {
             assert!(client.call(&["SET", key, &value()[..16_000]]).is_ok());
         }
         assert_eq!(client.call(&["RPUSH", "{b}list", &value()]), Value::Int(1));
@@ -126,6 +126,33 @@ fn prompt_readers_of_large_replies_are_delayed_and_not_closed() {
             exchange(&mut clients, b"", &[reply]);
             cache.check_peaks(&format!("{request:?} on path {path}"));
         }
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn nodes_do_not_wait_for_each_others_room() {
+    let cache = Cache::start();
+    let pieces = |count| Value::Array(vec![bulk(&value()[..16_000]); count]);
+    let mget = |keys: &[&str]| encode(&[vec!["MGET"], keys.repeat(64)].concat());
+    let keys = ["{b}small", "{c}small", "{a}small"];
+    for is_merged in [true, false] {
+        // Each gateway's clients read from both other nodes, in both orders.
+        std::thread::scope(|scope| {
+            for (at, node) in cache.nodes.iter().enumerate() {
+                for order in [[1, 2], [2, 1]] {
+                    let keys = order.map(|offset| keys[(at + offset) % keys.len()]);
+                    let (requests, replies) = match is_merged {
+                        true => (mget(&keys), vec![pieces(128)]),
+                        false => (keys.map(|key| mget(&[key])).concat(), vec![pieces(64); 2]),
+                    };
+                    let mut clients = connect(gateway::port(node), CLIENTS / 4);
+                    clients.iter_mut().for_each(|it| it.send(&requests).expect("sent"));
+                    scope.spawn(move || exchange(&mut clients, b"", &replies));
+                }
+            }
+        });
+        cache.check_peaks(&format!("merged: {is_merged}"));
     }
 }
 

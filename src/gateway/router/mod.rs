@@ -213,18 +213,29 @@ impl<T: Default> Router<T> {
         if let Some(streaming) = self.streaming_link() {
             return at == streaming;
         }
-        let oldest = self.round.oldest_parts();
         self.round.kind != Some(Kind::Slots)
             || self.round.held() + self.partial_bytes < self.held_max()
             || self.round.is_done()
             || self.discards_replies()
-            || self.links[at].parts().any(|part| oldest.contains(&part))
+            || self.awaits(at)
+    }
+
+    /// The oldest unanswered request, as its round's start and its first part.
+    pub fn oldest_request(&self) -> Option<(Millis, usize)> {
+        let is_open = self.is_busy() && !self.round.is_done();
+        is_open.then(|| (self.round.began, self.round.oldest_parts().start))
+    }
+
+    /// Whether the oldest request waits for a reply from the link at this index.
+    #[inline]
+    pub fn awaits(&self, at: usize) -> bool {
+        let oldest = self.round.oldest_parts();
+        self.links[at].parts().any(|part| oldest.contains(&part))
     }
 
     /// Whether the oldest request waits for the reply of another node.
     pub fn awaits_other_node(&self) -> bool {
-        let oldest = self.round.oldest_parts();
-        self.links[HOME + 1..].iter().any(|link| link.parts().any(|part| oldest.contains(&part)))
+        (HOME + 1..self.links.len()).any(|at| self.awaits(at))
     }
 
     /// The bytes of requests that the router keeps.

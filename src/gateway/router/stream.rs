@@ -77,7 +77,7 @@ impl<T: Default> Router<T> {
 
     /// The index of the link whose frame streams.
     #[inline]
-    pub(super) fn streaming_link(&self) -> Option<usize> {
+    pub fn streaming_link(&self) -> Option<usize> {
         self.stream.as_ref()?.link
     }
 

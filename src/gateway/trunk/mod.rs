@@ -11,6 +11,7 @@
 #[cfg_attr(fuzzing, allow(dead_code, reason = "the fuzz target includes this file by its path"))]
 pub mod exercise;
 mod frame;
+mod memory;
 #[cfg(test)]
 mod tests;
 
@@ -23,8 +24,6 @@ pub use self::frame::{LinkId, PAYLOAD_MAX, Violation};
 
 /// The most bytes of a link, in each direction, that its reader has not taken.
 const WINDOW: usize = 256 * 1024;
-/// The smallest window that a peer can ask for.
-const WINDOW_MIN: usize = 1024;
 /// While this many bytes wait for the socket, links wait for their turn to write.
 const OUTPUT_TARGET: usize = 256 * 1024;
 /// Only control frames can make the output exceed this, and only if the peer does not read.
@@ -69,6 +68,9 @@ struct Link {
     end: Option<End>,
     has_received: bool,
     is_abandoned: bool,
+    /// The gateway awaits the node's next bytes. See [`memory`] for both fields.
+    is_awaited: bool,
+    has_reminder: bool,
     waker: Waker,
 }
 
@@ -82,6 +84,8 @@ impl Link {
             end: None,
             has_received: false,
             is_abandoned: false,
+            is_awaited: false,
+            has_reminder: false,
             waker: Waker::noop().clone(),
         }
     }
@@ -169,50 +173,6 @@ impl Trunk {
     }
 }
 
-/// The limit on memory.
-impl Trunk {
-    /// The memory of the data that waits in this end.
-    pub fn held_bytes(&self) -> usize {
-        self.unread_capacity + self.output.bytes.len()
-    }
-
-    pub fn window(&self) -> usize {
-        self.window
-    }
-
-    /// Asks the peer to leave at most this many bytes of each link unread here.
-    pub fn set_window(&mut self, bytes: usize) {
-        let window = bytes.clamp(WINDOW_MIN, WINDOW);
-        if std::mem::replace(&mut self.window, window) == window {
-            return;
-        }
-        self.send_heartbeat();
-        // These links would get no further data, and so never return their credit.
-        for (&id, link) in &mut self.links {
-            if link.unread.is_empty() && link.uncredited >= window / 2 && link.end.is_none() {
-                self.output.begin(Kind::Credit, id, std::mem::take(&mut link.uncredited));
-            }
-        }
-    }
-
-    fn send_heartbeat(&mut self) {
-        let kind = if self.side == Side::Gateway { Kind::Ping } else { Kind::Pong };
-        self.output.frame(kind, if self.window < WINDOW { self.window as u64 } else { 0 }, &[]);
-    }
-
-    fn follow_window(&mut self, asked: u64) {
-        let window = match asked {
-            0 => WINDOW,
-            _ => asked.clamp(WINDOW_MIN as u64, WINDOW as u64) as usize,
-        };
-        let before = std::mem::replace(&mut self.peer_window, window);
-        if window > before {
-            let stopped = self.links.values().filter(|link| WINDOW - link.credit >= before);
-            stopped.for_each(|link| link.waker.wake_by_ref());
-        }
-    }
-}
-
 /// The methods for the driver of the socket.
 impl Trunk {
     /// Sets the waker that reports new output, and the end of the trunk.
@@ -284,6 +244,11 @@ impl Trunk {
                 self.unread_capacity += link.unread.capacity();
                 link.uncredited += header.len;
                 link.has_received = true;
+                link.is_awaited &= self.side == Side::Node;
+            }
+            Kind::Credit if header.len == 0 && self.side == Side::Node => {
+                link.has_reminder = true;
+                link.is_awaited = link.credit == WINDOW;
             }
             Kind::Credit if header.len <= WINDOW - link.credit => link.credit += header.len,
             Kind::Close => link.end = Some(End::Closed),
@@ -438,6 +403,7 @@ impl Trunk {
         let is_free = self.output.bytes.len() < OUTPUT_TARGET && self.waiting.is_empty();
         let is_overfull = self.output.bytes.len() >= 2 * OUTPUT_TARGET;
         let withheld = WINDOW - self.peer_window;
+        let side = self.side;
         let link = self.link(id);
         if let Some(end) = &link.end {
             return Poll::Ready(Err(end.clone()));
@@ -464,6 +430,7 @@ impl Trunk {
         }
         link.turn = Turn::None;
         link.credit -= len;
+        link.is_awaited &= side == Side::Gateway;
         self.output.begin(Kind::Data, id, len);
         let end = self.output.bytes.len() + len;
         for slice in slices {

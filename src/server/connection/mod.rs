@@ -217,7 +217,7 @@ impl Connection {
             if wants_to_run && std::mem::replace(&mut has_run, true) {
                 return yield_to_others(cx);
             }
-            let lacks_room = wants_to_run && !self.may_run(cx);
+            let lacks_room = wants_to_run && !self.may_run(cx, false);
             if wants_to_run && !lacks_room {
                 self.run();
                 if self.suspended.is_some() {

@@ -62,7 +62,7 @@ struct Work {
 #[derive(Debug)]
 pub struct Admission<'a> {
     queue: &'a Mutex<Queue>,
-    work: Option<Work>,
+    work: Option<Box<Work>>,
 }
 
 impl Default for Admission<'_> {
@@ -95,23 +95,36 @@ impl<'a> Admission<'a> {
         let is_reserved = |work: &Work| {
             held.collected < work.allowed && held.collected + held.missing <= work.expected
         };
-        held.is_small() || self.work.as_ref().is_some_and(is_reserved)
+        held.is_small() || self.work.as_deref().is_some_and(is_reserved)
+    }
+
+    /// Selects the queue for [`Admission::ask`]. A link that a gateway's connection with
+    /// [`super::Precedence`] awaits must not wait behind replies that nobody reads yet.
+    pub fn set_awaited(&mut self, is_awaited: bool) {
+        let queue: &Mutex<Queue> = if is_awaited { &ACCOUNT.awaited } else { &ACCOUNT.queue };
+        let before = std::mem::replace(&mut self.queue, queue);
+        if let Some(work) = self.work.as_mut().filter(|_| !std::ptr::eq(before, queue)) {
+            before.lock().leave(work.ticket);
+            work.has_entered = false;
+        }
     }
 
     /// Asks for admission. If it is not granted, `waker` reports when to ask again. `ticket` is the
     /// time and the client's ID.
     pub fn ask(&mut self, held: Holding, balance: Balance, ticket: Ticket, waker: &Waker) -> bool {
-        let work = self.work.get_or_insert(Work {
-            ticket,
-            done_at: held.total + balance.small_reply_max(),
-            peak: held.total,
-            total: held.total,
-            released: 0,
-            collected: held.collected,
-            allowed: 0,
-            expected: 0,
-            has_entered: false,
-            is_waiting: false,
+        let work = self.work.get_or_insert_with(|| {
+            Box::new(Work {
+                ticket,
+                done_at: held.total + balance.small_reply_max(),
+                peak: held.total,
+                total: held.total,
+                released: 0,
+                collected: held.collected,
+                allowed: 0,
+                expected: 0,
+                has_entered: false,
+                is_waiting: false,
+            })
         });
         let balance = Balance { charged: balance.charged + held.wanted(), ..balance };
         if std::mem::replace(&mut work.has_entered, balance.is_short()) && !balance.is_short() {

@@ -12,6 +12,7 @@
 //! Without a limit the account is off, and nothing is charged.
 
 mod admission;
+mod precedence;
 mod queue;
 
 use std::cell::Cell;
@@ -22,7 +23,8 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 pub use self::admission::{Admission, Holding};
-use self::queue::Queue;
+pub use self::precedence::Precedence;
+use self::queue::{Queue, UNUSED_MAX_IF_AWAITED, UNUSED_MAX_IF_EXHAUSTED};
 use crate::base::{CachePadded, Millis};
 use crate::resp::encoder::SHARED_PUSH_MIN;
 
@@ -50,7 +52,9 @@ pub static ACCOUNT: Account = Account {
     reviews: AtomicU64::new(0),
     charged: CachePadded(AtomicIsize::new(0)),
     unfilled: CachePadded(AtomicUsize::new(0)),
-    queue: CachePadded(Mutex::new(Queue::new())),
+    queue: CachePadded(Mutex::new(Queue::new(UNUSED_MAX_IF_EXHAUSTED))),
+    awaited: CachePadded(Mutex::new(Queue::new(UNUSED_MAX_IF_AWAITED))),
+    precedence: CachePadded(Mutex::new(Queue::new(UNUSED_MAX_IF_EXHAUSTED))),
 };
 
 thread_local! {
@@ -73,6 +77,9 @@ pub struct Account {
     /// The sum of all [`Unfilled`] bytes.
     unfilled: CachePadded<AtomicUsize>,
     queue: CachePadded<Mutex<Queue>>,
+    /// The same for the links that a connection with [`Precedence`] awaits.
+    awaited: CachePadded<Mutex<Queue>>,
+    precedence: CachePadded<Mutex<Queue>>,
 }
 
 impl Account {
@@ -109,13 +116,17 @@ impl Account {
     pub fn correct(&self, capacity: Option<usize>, now: Millis) {
         self.capacity.store(capacity.map_or(0, |bytes| bytes.max(1)), Relaxed);
         self.clients.store(super::ClientShared::existing(), Relaxed);
-        self.queue.lock().tick(now, self.balance());
+        let balance = self.balance();
+        self.queue.lock().tick(now, balance);
+        self.awaited.lock().tick(now, balance);
+        // Precedence also applies on other nodes, which may be exhausted although this one is not.
+        self.precedence.lock().tick(now, Balance { charged: balance.capacity, ..balance });
     }
 
     /// The number of connections that wait for admission.
     #[must_use]
     pub fn waiting(&self) -> usize {
-        self.queue.lock().waiting()
+        self.queue.lock().waiting() + self.awaited.lock().waiting()
     }
 
     /// Reports the rest of the calling worker's charges.

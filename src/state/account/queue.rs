@@ -16,6 +16,8 @@ use crate::base::Millis;
 pub(super) const UNUSED_MAX: Millis = Millis(20);
 /// The same in an exhausted account. Stalled clients are closed before a few such turns add up.
 pub(super) const UNUSED_MAX_IF_EXHAUSTED: Millis = Millis(1000);
+/// The same for an awaited link. It is shorter than the precedence of the next link's gateway.
+pub(super) const UNUSED_MAX_IF_AWAITED: Millis = Millis(250);
 
 /// When a connection first asked for admission, and its client ID.
 pub(super) type Ticket = (Millis, u64);
@@ -29,15 +31,17 @@ pub(super) struct Queue {
     newest_first_until: Option<Millis>,
     /// The time of the latest tick.
     now: Millis,
+    unused_max_if_exhausted: Millis,
 }
 
 impl Queue {
-    pub const fn new() -> Queue {
+    pub const fn new(unused_max_if_exhausted: Millis) -> Queue {
         Queue {
             waiters: BTreeMap::new(),
             overdraft: None,
             newest_first_until: None,
             now: Millis::ZERO,
+            unused_max_if_exhausted,
         }
     }
 
@@ -57,9 +61,13 @@ impl Queue {
         may_overdraw
     }
 
+    pub fn may_overdraw(&self, ticket: Ticket) -> bool {
+        self.overdraft.is_some_and(|(holder, _)| holder == ticket)
+    }
+
     pub fn leave(&mut self, ticket: Ticket) {
         self.waiters.remove(&ticket);
-        if self.overdraft.is_some_and(|(holder, _)| holder == ticket) {
+        if self.may_overdraw(ticket) {
             self.pass_on();
         }
     }
@@ -67,7 +75,8 @@ impl Queue {
     pub fn tick(&mut self, now: Millis, balance: Balance) {
         self.now = now;
         let Some((_, used_at)) = &mut self.overdraft else { return };
-        let unused_max = if balance.is_exhausted() { UNUSED_MAX_IF_EXHAUSTED } else { UNUSED_MAX };
+        let unused_max =
+            if balance.is_exhausted() { self.unused_max_if_exhausted } else { UNUSED_MAX };
         let is_wasted = now.since(*used_at.get_or_insert(now)) >= unused_max;
         if is_wasted {
             self.newest_first_until = self.newest_first_until.is_none().then(|| now + unused_max);

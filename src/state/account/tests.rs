@@ -70,7 +70,7 @@ impl Sender<'_> {
 fn all_requests_finish_within_the_capacity_beside_clients_that_stop() {
     for seed in 0..8 {
         let mut rng = Rng::from_seed(seed);
-        let queue = Mutex::new(Queue::new());
+        let queue = Mutex::new(Queue::new(UNUSED_MAX_IF_EXHAUSTED));
         let mut senders: Vec<_> = (0..60)
             .map(|id| Sender {
                 id,
@@ -106,7 +106,7 @@ fn all_requests_finish_within_the_capacity_beside_clients_that_stop() {
 fn unused_overdraft_passes_to_the_newest_ticket_and_then_to_the_oldest() {
     for (charged, wait) in [(24 * MB - 1, UNUSED_MAX), (24 * MB, UNUSED_MAX_IF_EXHAUSTED)] {
         let balance = Balance { capacity: CAPACITY, charged, clients: 3 };
-        let mut queue = Queue::new();
+        let mut queue = Queue::new(UNUSED_MAX_IF_EXHAUSTED);
         let enter =
             |queue: &mut Queue| [5, 3, 2].map(|at| queue.enter((Millis(at), 0), Waker::noop()));
         assert_eq!(enter(&mut queue), [true, false, false]);

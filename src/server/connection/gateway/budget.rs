@@ -60,7 +60,10 @@ impl Gateway {
             let parser = &self.router.parser;
             return parser.buffered() + parser.missing() < self.portion().max(SMALL_MAX);
         }
-        self.count_relayed();
+        // Since the last count, only a read can have added anything.
+        if self.router.parser.collected() > SMALL_MAX / COPIES || self.router.parser.missing() > 0 {
+            self.count_relayed();
+        }
         self.home.may_read(cx)
     }
 
@@ -85,7 +88,7 @@ impl Gateway {
             return true;
         }
         self.count_relayed();
-        !(at == HOME && self.postpones_home()) && self.home.may_collect(cx)
+        !(at == HOME && self.postpones_home()) && self.home.may_collect(cx, self.has_precedence(at))
     }
 
     /// Whether the home session's large reply must follow those of other nodes. Otherwise this node
@@ -96,10 +99,13 @@ impl Gateway {
 
     /// Called before the task sleeps.
     #[inline]
-    pub(super) fn settle(&mut self) {
-        if self.home.budget.is_some() {
+    pub(super) fn settle(&mut self, cx: &Context<'_>) {
+        if self.home.budget.is_none() {
+            self.wait = None;
+        } else if self.home.suspended.is_none() {
             shrink_if_needed(&mut self.router.parser, self.home.waits_for_room());
             self.count_relayed();
+            self.follow_wait(cx);
             self.home.settle_before_sleep();
         }
     }

@@ -32,6 +32,7 @@ impl Gateway {
     /// script is suspended.
     pub(super) fn run_home(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let is_postponed = self.home.session.needs_admission() && self.postpones_home();
+        let has_precedence = self.has_precedence(HOME);
         let home = &mut self.home;
         // The router checks permissions with the session's user, which is reloaded only on a run.
         home.runnable |=
@@ -40,7 +41,7 @@ impl Gateway {
         let mut may_run =
             (self.home_output.is_none() && !is_postponed) || home.progress == Progress::Waiting;
         let wants_to_run = home.runnable && may_run && !home.is_held_up();
-        may_run &= !wants_to_run || home.may_run(cx);
+        may_run &= !wants_to_run || home.may_run(cx, has_precedence);
         if wants_to_run && may_run {
             if home.progress != Progress::Waiting {
                 home.session.client.set(ClientFlags::BLOCKED, false);

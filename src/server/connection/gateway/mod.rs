@@ -8,6 +8,7 @@ mod budget;
 pub(super) mod dial;
 mod home;
 mod links;
+mod precedence;
 mod shared;
 
 use std::future::poll_fn;
@@ -20,6 +21,7 @@ use std::time::Duration;
 use tokio::time::Sleep;
 
 use self::links::Transport;
+use self::precedence::Wait;
 pub(in crate::server) use self::shared::Gateways;
 use super::{Connection, LARGE_OUTPUT, READ_AHEAD_MAX, Relayed, clients_cron, yield_to_others};
 use crate::base::Millis;
@@ -44,6 +46,8 @@ struct Gateway {
     /// Wakes the task at the router's deadline. Without one, it ends the wait of replies for
     /// others.
     timer: Option<(Option<Millis>, Pin<Box<Sleep>>)>,
+    /// Set while the connection holds memory and waits, under a memory limit.
+    wait: Option<Box<Wait>>,
     turn: Turn,
     is_write_postponed: bool,
     /// The connection counts in `gateway_waiting_clients`.
@@ -84,6 +88,7 @@ pub(in crate::server) fn spawn(mut home: Connection) {
         router,
         home_output: None,
         timer: None,
+        wait: None,
         turn: Turn::default(),
         is_write_postponed: false,
         is_waiting: false,
@@ -108,7 +113,7 @@ impl Gateway {
         }
         self.follow_account();
         let outcome = self.serve(cx);
-        self.settle();
+        self.settle(cx);
         outcome
     }
 

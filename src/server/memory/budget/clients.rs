@@ -10,7 +10,7 @@ use crate::base::Millis;
 use crate::state::account::{ACCOUNT, PORTION_MIN};
 use crate::state::{ClientFlags, ClientShared, Mail, Server};
 
-const REVIEW_INTERVAL: Millis = Millis(100);
+pub(super) const REVIEW_INTERVAL: Millis = Millis(100);
 /// Without room, a client is closed once it has been stalled for this many reviews: three seconds.
 const STALLED_REVIEWS_MAX: u32 = 30;
 /// The time that closed clients get to release their memory, before further ones are closed.

@@ -13,7 +13,7 @@ use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use self::clients::ClientBudget;
+use self::clients::{ClientBudget, REVIEW_INTERVAL};
 use self::governor::{Governor, Observation, Verdict};
 pub(in crate::server) use self::load::{LoadBudget, StreamBudget};
 use super::cgroup::Usage;
@@ -34,6 +34,8 @@ const OFF_INTERVAL: Duration = Duration::from_millis(500);
 /// The first two are divided by this near the limit, which writes can reach within milliseconds.
 const NEAR_DIVISOR: u32 = 2;
 const NEAR_BYTES: u64 = 64 << 20;
+/// Memory grows far more slowly than this, so a large room needs few samples.
+const GROWTH_PER_MILLISECOND_MAX: u64 = 16 << 20;
 /// The least interval between two checks for free pages, until little room is left.
 const PURGE_INTERVAL: Millis = Millis(20);
 
@@ -121,8 +123,10 @@ impl Driver {
             self.drop_largest(&seen);
         }
         let has_grown = seen.used > std::mem::replace(&mut self.last_used, seen.used);
-        let is_busy = has_grown || self.slows_writers || !ACCOUNT.balance().is_ample();
-        let interval = if is_busy { BUSY_INTERVAL } else { IDLE_INTERVAL };
+        let is_pacing = self.slows_writers || !ACCOUNT.balance().is_ample();
+        let safe = Millis(if is_pacing { 0 } else { seen.room() / GROWTH_PER_MILLISECOND_MAX });
+        let interval = if has_grown || is_pacing { BUSY_INTERVAL } else { IDLE_INTERVAL };
+        let interval = interval.max(safe.min(REVIEW_INTERVAL).to_duration());
         if seen.room() < NEAR_BYTES { interval / NEAR_DIVISOR } else { interval }
     }
 

@@ -1,0 +1,89 @@
+//! A trunk under a memory limit: smaller windows, and reminders.
+//!
+//! A *reminder* is a credit of zero from the gateway. It tells the node that the link's client is
+//! waiting for output. If the node has all its credit back, the gateway has read everything and
+//! *awaits* the next reply. Otherwise the gateway delays the link, whose client has not stalled.
+
+use super::frame::{Kind, LinkId};
+use super::{Side, Trunk, WINDOW};
+
+/// The smallest window that a peer can ask for.
+pub(super) const WINDOW_MIN: usize = 1024;
+
+/// Windows.
+impl Trunk {
+    /// The memory of the data that waits in this end.
+    pub fn held_bytes(&self) -> usize {
+        self.unread_capacity + self.output.bytes.len()
+    }
+
+    pub fn window(&self) -> usize {
+        self.window
+    }
+
+    /// Asks the peer to leave at most this many bytes of each link unread here.
+    pub fn set_window(&mut self, bytes: usize) {
+        let window = bytes.clamp(WINDOW_MIN, WINDOW);
+        if std::mem::replace(&mut self.window, window) == window {
+            return;
+        }
+        self.send_heartbeat();
+        // These links would get no further data, and so never return their credit.
+        for (&id, link) in &mut self.links {
+            if link.unread.is_empty() && link.uncredited >= window / 2 && link.end.is_none() {
+                self.output.begin(Kind::Credit, id, std::mem::take(&mut link.uncredited));
+            }
+        }
+    }
+
+    pub(super) fn send_heartbeat(&mut self) {
+        let kind = if self.side == Side::Gateway { Kind::Ping } else { Kind::Pong };
+        self.output.frame(kind, if self.window < WINDOW { self.window as u64 } else { 0 }, &[]);
+    }
+
+    pub(super) fn follow_window(&mut self, asked: u64) {
+        let window = match asked {
+            0 => WINDOW,
+            _ => asked.clamp(WINDOW_MIN as u64, WINDOW as u64) as usize,
+        };
+        let before = std::mem::replace(&mut self.peer_window, window);
+        if window > before {
+            let stopped = self.links.values().filter(|link| WINDOW - link.credit >= before);
+            stopped.for_each(|link| link.waker.wake_by_ref());
+        }
+    }
+}
+
+/// Reminders.
+impl Trunk {
+    /// Tells the node that the gateway delays the link, if it has left bytes of it unread.
+    pub fn report_delay(&mut self, id: LinkId) {
+        let link = self.link(id);
+        if link.end.is_none() && !link.unread.is_empty() {
+            self.output.begin(Kind::Credit, id, 0);
+        }
+    }
+
+    /// Tells the node that the gateway will read the link's next reply at once.
+    pub fn await_reply(&mut self, id: LinkId) {
+        let link = self.link(id);
+        if link.end.is_some() || !link.unread.is_empty() || link.is_awaited {
+            return;
+        }
+        link.is_awaited = true;
+        let credit = std::mem::take(&mut link.uncredited);
+        if credit > 0 {
+            self.output.begin(Kind::Credit, id, credit);
+        }
+        self.output.begin(Kind::Credit, id, 0);
+    }
+
+    pub fn is_awaited(&mut self, id: LinkId) -> bool {
+        self.link(id).is_awaited
+    }
+
+    /// Whether a reminder has arrived since the last call.
+    pub fn take_reminder(&mut self, id: LinkId) -> bool {
+        std::mem::take(&mut self.link(id).has_reminder)
+    }
+}
