@@ -213,13 +213,13 @@ impl Jobs {
         by_log: impl Iterator<Item = Slot>,
         out: &mut Vec<Action>,
     ) {
-        let mut by_log = by_log.peekable();
+        let mut unsettled = by_log.chain(cx.slots_being_saved()).peekable();
         let is_idle = self.running().next().is_none() && self.paused.is_empty();
-        if is_idle && by_log.peek().is_none() {
+        if is_idle && unsettled.peek().is_none() {
             return;
         }
         let mut paused = self.slots_to_pause();
-        by_log.for_each(|slot| paused.all.insert(slot));
+        unsettled.for_each(|slot| paused.all.insert(slot));
         if paused == self.paused {
             return;
         }

@@ -46,6 +46,17 @@ impl Default for ReadIndex {
     }
 }
 
+/// A copy of the present values, with which a simulator forks a run.
+impl Clone for ReadIndex {
+    fn clone(&self) -> ReadIndex {
+        ReadIndex {
+            commit_offset: self.commit_offset.load(SeqCst).into(),
+            can_confirm_reads: self.can_confirm_reads.load(SeqCst).into(),
+            tenure: self.tenure.load(SeqCst).into(),
+        }
+    }
+}
+
 impl ReadIndex {
     /// The offset that confirms a reply which was made when the log ended at `end`. The caller must
     /// see to it that the log grows.

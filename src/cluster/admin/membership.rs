@@ -7,6 +7,7 @@ use crate::cluster::context::Context;
 use crate::cluster::error::AdminError;
 use crate::cluster::frame::NodeFlags;
 use crate::cluster::gossip::{Bus, handshake};
+use crate::cluster::ownership::slot_map::{self, Announce, ClaimEpoch};
 use crate::cluster::topology::Address;
 use crate::shard;
 
@@ -58,10 +59,7 @@ pub fn set_config_epoch(cx: &mut Context, epoch: u64) -> Result<(), AdminError> 
     if cx.table.me().config_epoch != ConfigEpoch(0) {
         return Err(AdminError::EpochIsSet);
     }
-    cx.defer_claims(false);
-    cx.table.raise_config_epoch(cx.my_id(), ConfigEpoch(epoch));
-    let current = cx.current_epoch().max(Epoch(epoch));
-    cx.raise_epoch(current);
+    slot_map::renew_claim(cx, ClaimEpoch::Given(Epoch(epoch)), Announce::WithNextPings);
     Ok(())
 }
 

@@ -8,6 +8,7 @@ use crate::cluster::context::Context;
 use crate::cluster::error::AdminError;
 use crate::cluster::jobs::Jobs;
 use crate::cluster::ownership::by_epoch::open_slots;
+use crate::cluster::ownership::slot_map::{self, Announce, ClaimEpoch};
 use crate::cluster::ownership::{ByLog, ranges_for_log};
 use crate::cluster::topology::{Change, SetSlot, validate_set_slot};
 use crate::resp::Value;
@@ -38,13 +39,17 @@ pub fn add_slots(cx: &mut Context, log: &mut ByLog, slots: &[Slot]) -> Result<()
                 "slots added by an operator");
         return Ok(());
     }
-    let me = cx.my_id();
-    for slot in slots.iter() {
-        cx.table.assign(slot, me);
-        open_slots::stop_importing(cx, slot);
-    }
+    claim_without_import(cx, &slots);
+    slots.iter().for_each(|slot| open_slots::stop_importing(cx, slot));
     slots_changed(cx, "added", &slots);
     Ok(())
+}
+
+/// Claims slots by an operator's decision alone. No source drops its claim because of the reply, so
+/// the reply does not wait for the disk, and a script that adds one slot at a time stays fast.
+fn claim_without_import(cx: &mut Context, slots: &SlotSet) {
+    slot_map::claim(cx, slots, ClaimEpoch::Unchanged, Announce::Broadcast);
+    cx.persisted.reply_at_once();
 }
 
 pub fn del_slots(cx: &mut Context, log: &mut ByLog, slots: &[Slot]) -> Result<(), AdminError> {
@@ -53,7 +58,7 @@ pub fn del_slots(cx: &mut Context, log: &mut ByLog, slots: &[Slot]) -> Result<()
         None => Some(AdminError::SlotUnassigned(slot)),
     })?;
     log.remove_slots(cx, &slots)?;
-    slots.iter().for_each(|slot| cx.table.unassign(slot));
+    slot_map::unassign(cx, &slots);
     slots_changed(cx, "deleted", &slots);
     Ok(())
 }
@@ -61,7 +66,7 @@ pub fn del_slots(cx: &mut Context, log: &mut ByLog, slots: &[Slot]) -> Result<()
 pub fn flush_slots(cx: &mut Context, log: &mut ByLog) -> Result<(), AdminError> {
     let slots = cx.table.me().slots.clone();
     log.remove_slots(cx, &Slot::all().collect())?;
-    cx.table.unassign_all(cx.my_id());
+    slot_map::unassign(cx, &slots);
     slots_changed(cx, "flushed", &slots);
     Ok(())
 }
@@ -80,15 +85,10 @@ pub fn take_lost_slots(
     }
     warn!(slots = slots.len(), ranges = %ranges_for_log(slots),
         "taking the slots of a lost shard, without its keys");
-    cx.defer_takeover();
-    cx.persisted.on_promoted(); // replication has the primary role already
-    cx.take_overriding_epoch();
-    let me = cx.my_id();
+    slot_map::claim(cx, slots, ClaimEpoch::Overriding, Announce::Takeover);
     let shard = ReplId::random(&mut cx.rng);
-    cx.table.set_shard_id(me, shard);
+    cx.table.set_shard_id(cx.my_id(), shard);
     open_slots::close_all(cx);
-    slots.iter().for_each(|slot| cx.table.assign(slot, me));
-    cx.refresh_state();
     Ok(())
 }
 
@@ -129,16 +129,20 @@ pub fn set_slot(
 /// source, then to the other nodes. Returns whether this node must become a replica of `to`.
 fn give_slot(cx: &mut Context, slot: Slot, to: NodeId, caller: AdminContext<'_>) -> bool {
     let me = cx.my_id();
-    let takes = to == me && cx.table.open().importing.contains_key(&slot);
-    if takes {
-        // Persist the claim even if the epoch needs no bump: the source is about to drop its
-        // own claim permanently.
-        cx.defer_claims(true);
-    }
     let was_mine = cx.table.owner_id(slot) == Some(me);
     let is_empty = caller.keys.count_in_slot(slot) == 0;
     let migrating = cx.table.open().migrating.get(&slot).copied();
-    cx.table.assign(slot, to);
+    let slots = SlotSet::from_iter([slot]);
+    if to == me && cx.table.open().importing.contains_key(&slot) {
+        // The claim must beat the source's, and other nodes should see it before they redirect
+        // more clients to the source.
+        slot_map::claim(cx, &slots, ClaimEpoch::HIGHEST, Announce::Broadcast);
+        open_slots::stop_importing(cx, slot);
+    } else if to == me && !was_mine {
+        claim_without_import(cx, &slots);
+    } else {
+        slot_map::record_owner(cx, slot, Some(to));
+    }
     if was_mine && to != me {
         // The slot was empty when checked, but a concurrent command may have added a key since.
         cx.drop_keys([slot]);
@@ -147,18 +151,15 @@ fn give_slot(cx: &mut Context, slot: Slot, to: NodeId, caller: AdminContext<'_>)
         open_slots::set_migrating(cx, slot, target); // still owned here, and not empty
     }
     let emptied = was_mine && to != me && cx.table.me().slot_count == 0;
-    if takes {
-        // The claim must beat the source's, and other nodes should see it before they redirect
-        // more clients to the source.
-        open_slots::stop_importing(cx, slot);
-        cx.bump_epoch();
-    }
     emptied && cx.settings.allow_replica_migration
 }
 
 pub fn bump_epoch_answer(cx: &mut Context) -> Value {
-    let answer = match cx.bump_epoch() {
-        Some(epoch) => format!("BUMPED {epoch}"),
+    let answer = match ClaimEpoch::HIGHEST.resolve(cx) {
+        Some(epoch) => {
+            slot_map::renew_claim(cx, ClaimEpoch::HIGHEST, Announce::WithNextPings);
+            format!("BUMPED {epoch}")
+        }
         None => format!("STILL {}", cx.table.me().config_epoch),
     };
     Value::Simple(answer.into())

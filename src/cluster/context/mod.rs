@@ -8,6 +8,7 @@ mod epochs;
 mod saving;
 mod standing;
 
+pub use self::saving::Announce;
 use self::saving::PersistedState;
 use self::standing::Standing;
 pub use self::standing::StepDown;

@@ -4,7 +4,8 @@
 //! asynchronous, and only the messages that depend on a save wait for it:
 //!
 //! - Votes and vote requests are deferred until they are on disk.
-//! - New slot claims are announced once they are on disk. Until then, frames carry the old claims.
+//! - New slot claims are announced once they are on disk. Until then, frames carry the old claims,
+//!   and commands for the new slots wait. After a failed save, those commands get an error.
 //! - An epoch learned from a peer is not passed on until it is on disk. Its fsync starts within
 //!   [`SYNC_PAUSE`].
 //!
@@ -16,10 +17,11 @@
 use tracing::debug;
 
 use super::Context;
-use crate::base::{ConfigEpoch, Epoch, Millis, NodeId, SlotSet};
+use crate::base::{ConfigEpoch, Epoch, Millis, NodeId, Slot, SlotSet};
 use crate::cluster::frame::NodeFlags;
 use crate::cluster::io::Action;
 use crate::cluster::topology::nodes_conf::Saved;
+use crate::cluster::topology::writers::{Key, SlotMap};
 
 /// How long the fsync of a change may be delayed if no message depends on it. Also the interval at
 /// which a failed save is retried.
@@ -38,19 +40,30 @@ pub struct Claim {
     pub flags: NodeFlags,
 }
 
+/// How a claim is announced once it is on disk. Of several pending claims, the highest applies.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Announce {
+    WithNextPings,
+    Broadcast,
+    /// A broadcast that replaces another primary. On a replica, it also waits until replication has
+    /// switched to the primary role, because redirected clients would get READONLY errors.
+    Takeover,
+}
+
 /// A new slot claim that this node has not announced yet.
 #[derive(Clone, Debug)]
-pub struct PendingClaim {
+struct PendingClaim {
     /// The previous claim, which frames carry meanwhile.
     previous: Claim,
     /// The number of the save that persists the new claim; `None` once that save is done.
     save: Option<u64>,
-    /// The claim results from a failover, in which this node replaces its primary.
-    pub is_takeover: bool,
+    /// The slots that the new claim adds.
+    gained: SlotSet,
+    /// A save has failed since the claim was made.
+    has_failed: bool,
     /// Replication has not switched to the primary role yet. Invariant: only in a takeover.
     is_replica: bool,
-    /// The claim is broadcast as soon as it may be announced, instead of with the next pings.
-    pub should_broadcast: bool,
+    announce: Announce,
 }
 
 /// A save in progress.
@@ -81,6 +94,8 @@ pub struct PersistedState {
     pending_claim: Option<PendingClaim>,
     /// The save that the reply to the latest admin command must wait for.
     awaited: Option<u64>,
+    /// The admin command being run does not wait for its save.
+    replies_at_once: bool,
 }
 
 impl PersistedState {
@@ -110,9 +125,9 @@ impl PersistedState {
         self.pending_claim.iter_mut().for_each(|claim| claim.is_replica = false);
     }
 
-    /// Removes the pending claim, if it is persisted and this node has the primary role.
-    pub fn take_due_claim(&mut self) -> Option<PendingClaim> {
-        self.pending_claim.take_if(|claim| claim.save.is_none() && !claim.is_replica)
+    /// Lets the admin command being run reply before its save is done.
+    pub fn reply_at_once(&mut self) {
+        self.replies_at_once = true;
     }
 
     /// The save, if any, that the reply to the latest admin command must wait for.
@@ -132,7 +147,7 @@ impl PersistedState {
 
     /// Whether a failover's claim is pending. The data plane must not see the new slots until then.
     pub fn is_taking_over(&self) -> bool {
-        self.pending_claim.as_ref().is_some_and(|pending_claim| pending_claim.is_takeover)
+        self.pending_claim.as_ref().is_some_and(|claim| claim.announce == Announce::Takeover)
     }
 }
 
@@ -143,11 +158,15 @@ impl Context {
     }
 
     /// The claim that this node currently announces.
-    pub fn claim(&self) -> Claim {
-        if let Some(pending_claim) = &self.persisted.pending_claim {
-            return pending_claim.previous.clone();
-        }
+    pub fn announced_claim(&self) -> Claim {
         let me = self.table.me();
+        if let Some(pending_claim) = &self.persisted.pending_claim {
+            let mut claim = pending_claim.previous.clone();
+            if claim.primary.is_none() {
+                claim.slots = claim.slots.intersection(&me.slots); // a loss needs no save
+            }
+            return claim;
+        }
         let primary = self.table.primary_of(me);
         Claim {
             config_epoch: primary.config_epoch,
@@ -157,30 +176,52 @@ impl Context {
         }
     }
 
-    /// Defers the announcement of a new claim until it is on disk. Call this before this node gains
-    /// slots or changes its config epoch. With `should_broadcast`, the claim is then broadcast.
-    pub fn defer_claims(&mut self, should_broadcast: bool) {
-        let previous = self.claim();
-        let pending_claim = self.persisted.pending_claim.get_or_insert(PendingClaim {
-            previous,
-            save: None,
-            is_takeover: false,
-            is_replica: false,
-            should_broadcast,
-        });
-        pending_claim.save = Some(self.persisted.latest + 1);
-        pending_claim.should_broadcast |= should_broadcast;
+    /// Defers a claim until it is on disk. Call this before the node table shows the claim.
+    pub fn defer_claim(&mut self, slots: &SlotSet, announce: Announce, _: Key<SlotMap>) {
+        let me = self.table.me();
+        let mut claim = PendingClaim {
+            previous: self.announced_claim(),
+            save: Some(self.persisted.latest + 1),
+            gained: slots.without(&me.slots),
+            has_failed: false,
+            is_replica: announce == Announce::Takeover && me.is_replica(),
+            announce,
+        };
+        if let Some(earlier) = &self.persisted.pending_claim {
+            claim.gained = claim.gained.union(&earlier.gained);
+            claim.has_failed = earlier.has_failed;
+            claim.is_replica |= earlier.is_replica;
+            claim.announce = announce.max(earlier.announce);
+        }
+        self.persisted.pending_claim = Some(claim);
         self.save_durably();
     }
 
-    /// Defers the claim of a replica that takes over until it is on disk and replication has
-    /// switched to the primary role. Otherwise redirected clients would get READONLY errors.
-    pub fn defer_takeover(&mut self) {
-        self.defer_claims(true);
-        if let Some(pending_claim) = &mut self.persisted.pending_claim {
-            pending_claim.is_takeover = true;
-            pending_claim.is_replica = true;
+    /// Ends the pending claim's wait, if it is persisted and this node has the primary role.
+    pub fn take_due_claim(&mut self) -> Option<Announce> {
+        let is_due = |claim: &mut PendingClaim| claim.save.is_none() && !claim.is_replica;
+        let claim = self.persisted.pending_claim.take_if(is_due)?;
+        if claim.has_failed || claim.announce == Announce::Takeover {
+            self.refresh_view();
         }
+        Some(claim.announce)
+    }
+
+    /// The new slots whose commands wait for a save. A takeover withholds the whole view instead.
+    pub fn slots_being_saved(&self) -> impl Iterator<Item = Slot> {
+        self.gained_slots(|claim| !claim.has_failed && claim.announce != Announce::Takeover)
+    }
+
+    /// The new slots whose save has failed. Their commands get an error, because the wait for a
+    /// working disk has no bound.
+    pub fn unsaved_slots(&self) -> impl Iterator<Item = Slot> {
+        self.gained_slots(|claim| claim.has_failed)
+    }
+
+    fn gained_slots(&self, applies: fn(&&PendingClaim) -> bool) -> impl Iterator<Item = Slot> {
+        let claim = self.persisted.pending_claim.iter().filter(applies);
+        let gained = claim.flat_map(|claim| claim.gained.iter());
+        gained.filter(|slot| self.table.owner_id(*slot) == Some(self.my_id()))
     }
 
     /// Defers an action until the next save with fsync has succeeded.
@@ -226,6 +267,10 @@ impl Context {
             );
             self.persisted.needs_sync = true;
             self.persisted.tried_at = self.now;
+            if let Some(claim) = &mut self.persisted.pending_claim {
+                claim.has_failed = true;
+                self.refresh_view();
+            }
             return Some(Err(save.deferred));
         }
         if save.sync {
@@ -249,7 +294,8 @@ impl Context {
 
     /// Records the save, if any, that the reply to the admin command just run must wait for.
     pub fn end_command(&mut self, needed_sync: bool) {
-        self.persisted.awaited = self.pending.sync.then_some(self.persisted.latest + 1);
+        let waits = !std::mem::take(&mut self.persisted.replies_at_once) && self.pending.sync;
+        self.persisted.awaited = waits.then_some(self.persisted.latest + 1);
         self.pending.sync |= needed_sync;
     }
 
@@ -257,8 +303,8 @@ impl Context {
         let persisted = &self.persisted;
         assert!(persisted.durable <= self.current_epoch, "the disk is ahead of the epoch");
         assert!(persisted.deferred.is_empty() || self.pending.sync, "no save releases the actions");
-        let claim = persisted.pending_claim.as_ref();
-        assert!(claim.is_none_or(|it| it.is_takeover || !it.is_replica), "only a takeover waits");
+        let awaits_role = persisted.pending_claim.as_ref().is_some_and(|claim| claim.is_replica);
+        assert!(persisted.is_taking_over() || !awaits_role, "only a takeover waits");
     }
 
     /// Schedules a save for a change that should survive a power failure, but that no message

@@ -21,6 +21,7 @@ use crate::base::{ConfigEpoch, Epoch, Millis, NodeId, Slot};
 use crate::cluster::context::Context;
 use crate::cluster::frame::{Body, Header, HeartbeatKind, MessageFlags, NodeFlags};
 use crate::cluster::gossip::{Bus, failure, lease_grant, send};
+use crate::cluster::ownership::slot_map::{self, Announce, ClaimEpoch};
 use crate::cluster::shard_bridge::{self, Bridge};
 use crate::cluster::topology::Node;
 
@@ -126,10 +127,10 @@ impl Candidacy {
             skip_election(cx);
         } else if !has_slots && !cx.is_guarantee_off() {
             // There are no clients to route, so the shard votes suffice.
-            cx.bump_own_epoch();
+            slot_map::renew_claim(cx, ClaimEpoch::New, Announce::WithNextPings);
         } else if shard_failover::applies(cx) {
             warn!(%primary, "failover by shard votes: no majority of the primaries is reachable");
-            cx.bump_own_epoch();
+            slot_map::renew_claim(cx, ClaimEpoch::New, Announce::WithNextPings);
         } else {
             self.request_votes(cx, bus, primary, is_manual);
             return false;
@@ -257,7 +258,7 @@ impl Candidacy {
         {
             info!(%primary, epoch = epoch.0, votes, "failover election won");
             lease.await_confirmation(cx, primary);
-            cx.table.raise_config_epoch(cx.my_id(), epoch.into());
+            slot_map::renew_claim(cx, ClaimEpoch::Given(epoch), Announce::WithNextPings);
             *self = Candidacy::default();
             return true;
         }
@@ -377,7 +378,7 @@ pub fn skip_election(cx: &mut Context) {
     if cx.table.primary_of(cx.table.me()).has(NodeFlags::FAILING) {
         skip_unannounced_epoch(cx);
     }
-    cx.bump_own_epoch();
+    slot_map::renew_claim(cx, ClaimEpoch::New, Announce::WithNextPings);
 }
 
 /// Skips the epoch that the silent primary may have taken last, as at the end of an import. With

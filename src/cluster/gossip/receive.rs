@@ -256,18 +256,6 @@ pub fn apply_header(cx: &mut Context, sender: NodeId, header: &Header) {
     node.replication_offset = header.offset;
     node.claims_slots = header.primary.is_none() && !header.slots.is_empty();
     node.healthy_at = header.cluster_ok.then_some(now);
-    let Some(node) = cx.table.get(sender) else { return };
-    if header.config_epoch > node.config_epoch && header.primary.is_none() {
-        // Update the claims with the epoch: an UPDATE must never pair the new epoch with old
-        // slots.
-        let dropped = node.slots.without(&header.slots);
-        dropped.iter().for_each(|slot| cx.table.set_claimed(slot, false));
-        cx.table.raise_config_epoch(sender, header.config_epoch);
-        cx.save_soon();
-    }
-    if header.current_epoch > cx.current_epoch() {
-        cx.raise_epoch(header.current_epoch);
-    }
 }
 
 pub fn copy_flags(cx: &mut Context, sender: NodeId, header: &Header, heartbeat: &Heartbeat) {

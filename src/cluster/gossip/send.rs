@@ -264,7 +264,7 @@ impl Bus {
 /// ports are in the order for a plain link, see [`Frame::swap_ports`].
 pub fn header(cx: &Context) -> Header {
     let me = cx.table.me();
-    let claim = cx.claim();
+    let claim = cx.announced_claim();
     let (port, other_port) = me.gossip.address.wire_ports(false);
     let mut message_flags = MessageFlags::empty();
     let has_guarantee = cx.settings.replicas_to_ack > 0 || cx.shard_hard_state().requires_quorum;

@@ -12,6 +12,7 @@ use crate::cluster::gossip::failure;
 use crate::cluster::io::Action;
 use crate::cluster::ownership::CommandReply;
 use crate::cluster::ownership::by_epoch::open_slots;
+use crate::cluster::ownership::slot_map;
 use crate::cluster::topology::Audience;
 use crate::cluster::{migration, shard_bridge};
 use crate::resp::Value;
@@ -179,8 +180,8 @@ impl Machine {
             self.cx.emit(Action::DropAllKeys);
         }
         self.manual.end(&mut self.cx);
-        let me = self.cx.my_id();
-        self.cx.table.unassign_all(me);
+        let slots = self.cx.table.me().slots.clone();
+        slot_map::unassign(&mut self.cx, &slots);
         open_slots::close_all(&mut self.cx);
         self.bus.forget_all(&mut self.cx);
         self.cx.table.stop_attracting_replicas();

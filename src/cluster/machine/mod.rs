@@ -57,7 +57,7 @@ mod timers;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::context::Context;
+use super::context::{Announce, Context};
 use super::failover::{Candidacy, Health, Lease, ManualFailover, ShardFailover, TakeoverWait};
 use super::frame::Body;
 use super::gossip::{Bus, IdentityCheck, send};
@@ -224,16 +224,15 @@ impl Machine {
     /// Announces the pending claim if it is persisted and this node has the primary role.
     fn announce_claims(&mut self) {
         import::give_back_late_slots(&mut self.cx, &mut self.jobs);
-        let Some(pending_claim) = self.cx.persisted.take_due_claim() else { return };
-        if pending_claim.is_takeover {
-            self.cx.refresh_view();
+        let Some(announce) = self.cx.take_due_claim() else { return };
+        if announce == Announce::Takeover {
             self.by_epoch.inherit_losses(&mut self.cx);
         }
         grant::claim_taken_back(&mut self.cx, &mut self.jobs, &mut self.log);
-        if pending_claim.should_broadcast {
+        if announce >= Announce::Broadcast {
             self.bus.send_pongs(&mut self.cx, |_| true);
         }
-        if pending_claim.is_takeover {
+        if announce == Announce::Takeover {
             if self.cx.settings.gives_up_lost && !self.cx.is_unconfirmed() {
                 // Without an election, only new grants show that a majority knows the claim.
                 self.lease.end(&mut self.cx);

@@ -36,7 +36,9 @@ impl Machine {
         }
         let unsettled = grant::unsettled_slots(&self.cx, &self.jobs);
         let unserved = claims::unserved_slots(&self.cx, &self.jobs);
-        unsettled.chain(unserved.iter()).for_each(|slot| owners[slot.index()] = NodeIndex::NONE);
+        for slot in unsettled.chain(unserved.iter()).chain(self.cx.unsaved_slots()) {
+            owners[slot.index()] = NodeIndex::NONE;
+        }
         let open = |slots: &BTreeMap<Slot, NodeId>| {
             slots.iter().filter_map(|(slot, id)| Some((*slot, index_of(*id)?))).collect()
         };

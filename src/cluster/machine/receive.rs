@@ -12,6 +12,7 @@ use crate::cluster::io::Action;
 use crate::cluster::link::LinkId;
 use crate::cluster::migration::export;
 use crate::cluster::ownership::by_epoch::{self, open_slots, roles};
+use crate::cluster::ownership::slot_map;
 
 impl Machine {
     pub(super) fn on_frame(&mut self, link: LinkId, frame: &Bytes) {
@@ -131,6 +132,7 @@ impl Machine {
 
     fn on_header(&mut self, sender: NodeId, header: &Header) {
         receive::apply_header(&mut self.cx, sender, header);
+        slot_map::record_epochs(&mut self.cx, sender, header);
         if header.message_flags.contains(MessageFlags::PAUSED) {
             self.manual.on_primary_paused(&self.cx, sender, header.offset);
         }

@@ -7,6 +7,7 @@ use crate::base::{ConfigEpoch, NodeId, ReplId};
 use crate::cluster::failover::{Candidacy, candidate, manual};
 use crate::cluster::io::{Action, OldData};
 use crate::cluster::ownership::by_epoch::open_slots;
+use crate::cluster::ownership::slot_map::{self, Announce, ClaimEpoch};
 use crate::cluster::shard_bridge::leaving;
 use crate::shard::{self, HardState, Reason};
 
@@ -58,17 +59,16 @@ impl Machine {
 
     /// Promotes this replica to primary, with its old primary's slots.
     pub(super) fn promote(&mut self) {
-        let me = self.cx.my_id();
         let Some(old) = self.cx.table.me().primary else { return };
         let epoch = self.cx.table.me().config_epoch.0;
         let offset = self.cx.table.me().gossip.replication_offset;
         info!(old_primary = %old, epoch, offset, "promoted to primary");
-        self.cx.defer_takeover();
         let slots = self.cx.table.get(old).map(|node| node.slots.clone()).unwrap_or_default();
         let granted = open_slots::take_granted(&mut self.cx);
         let migrating = self.cx.table.open().migrating.clone();
+        let slots = slots.union(&granted);
+        slot_map::claim(&mut self.cx, &slots, ClaimEpoch::Unchanged, Announce::Takeover);
         self.stop_replicating();
-        slots.iter().chain(granted.iter()).for_each(|slot| self.cx.table.assign(slot, me));
         open_slots::restore_migrating(&mut self.cx, migrating);
         open_slots::close_settled_slots(&mut self.cx, &self.jobs);
         self.cx.refresh_state();
@@ -136,8 +136,7 @@ impl Machine {
         // Take a new config epoch: a replica does not save its own, so it is 0 after a restart,
         // while the peers remember the old value.
         if self.cx.table.me().config_epoch == ConfigEpoch(0) {
-            self.cx.defer_claims(true);
-            self.cx.bump_own_epoch();
+            slot_map::renew_claim(&mut self.cx, ClaimEpoch::New, Announce::Broadcast);
         }
         self.leave_any_group();
         self.cx.table.set_shard_id(self.cx.my_id(), ReplId::random(&mut self.cx.rng));

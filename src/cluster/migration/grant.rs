@@ -17,6 +17,7 @@ use crate::cluster::gossip::Bus;
 use crate::cluster::io::{Action, ExportCommand, Order, Stage};
 use crate::cluster::jobs::Jobs;
 use crate::cluster::ownership::ByLog;
+use crate::cluster::ownership::slot_map::{self, Announce, ClaimEpoch};
 use crate::cluster::topology::Node;
 
 pub(super) fn grant_slots(cx: &mut Context, jobs: &mut Jobs, log: &mut ByLog, id: JobId) {
@@ -101,7 +102,7 @@ pub(super) fn tick(cx: &mut Context, bus: &mut Bus, jobs: &mut Jobs, lease: &Lea
 /// Takes back unclaimed slots, with an epoch that overrides any claim the target has made.
 pub(super) fn take_back(cx: &mut Context, jobs: &mut Jobs, id: JobId) {
     warn!(job = %id, "migration target did not claim the slots in time: taking them back");
-    cx.take_overriding_epoch();
+    slot_map::renew_claim(cx, ClaimEpoch::Overriding, Announce::Broadcast);
     jobs.enter_stage(cx, id, Stage::TakingBack);
 }
 

@@ -4,7 +4,7 @@ use tracing::{info, warn};
 
 use super::command::SourceMessage;
 use super::{Parts, export};
-use crate::base::{Epoch, JobId, Slot, SlotSet};
+use crate::base::{JobId, Slot, SlotSet};
 use crate::cluster::context::Context;
 use crate::cluster::error::JobError;
 use crate::cluster::io::{ImportEvent, Order, Stage, TargetMessage};
@@ -12,6 +12,7 @@ use crate::cluster::jobs::{self, Job, Jobs, Side};
 use crate::cluster::ownership::ByLog;
 use crate::cluster::ownership::by_epoch::open_slots;
 use crate::cluster::ownership::by_log::{self, target, twins};
+use crate::cluster::ownership::slot_map::{self, Announce, ClaimEpoch};
 use crate::cluster::topology::{ImportState, slots_of};
 
 const FAILED_OVER: &str = "A failover occurred during slot import";
@@ -128,16 +129,8 @@ fn take_granted(cx: &mut Context, jobs: &mut Jobs, log: &mut ByLog, id: JobId) {
     if is_transfer || log.decides(cx) {
         return log.acquire_import(cx, jobs, id);
     }
-    // The claim is announced to all nodes only after it is persisted.
-    cx.defer_claims(true);
-    let me = cx.my_id();
-    slots.iter().for_each(|slot| cx.table.assign(slot, me));
     // The source may have just raised its epoch, without announcing it to any other node.
-    cx.raise_epoch(cx.current_epoch().max(Epoch(given_in.0)));
-    if cx.bump_epoch().is_none() && cx.table.me().config_epoch <= given_in {
-        cx.take_epoch(cx.current_epoch().next());
-    }
-    cx.refresh_state();
+    slot_map::claim(cx, &slots, ClaimEpoch::Above(given_in), Announce::Broadcast);
     info!(job = %id, slots = slots.len(), "slot migration: took ownership of the slots");
     jobs.enter_stage(cx, id, Stage::Granted);
 }
@@ -153,8 +146,8 @@ pub fn give_back_late_slots(cx: &mut Context, jobs: &mut Jobs) {
     for job in jobs.running().filter(is_late).cloned().collect::<Vec<Job>>() {
         if cx.table.get(job.source).is_some() {
             warn!(job = %job.id, "nodes.conf save too slow: granted slots are not claimed");
-            cx.defer_claims(true);
-            job.slots.iter().for_each(|slot| cx.table.assign(slot, job.source));
+            slot_map::renew_claim(cx, ClaimEpoch::Unchanged, Announce::Broadcast);
+            job.slots.iter().for_each(|slot| slot_map::record_owner(cx, slot, Some(job.source)));
             jobs.enter_stage(cx, job.id, Stage::TakingBack);
         }
     }

@@ -1,10 +1,11 @@
 //! Slot ownership: which node may claim a slot, and when the keys of a lost slot are deleted.
 //!
 //! [`by_epoch`] decides as Redis does, by config epochs. [`by_log`] lets the shard's log decide
-//! while the durability guarantee is on.
+//! while the durability guarantee is on. [`slot_map`] writes the results.
 
 pub mod by_epoch;
 pub mod by_log;
+pub mod slot_map;
 
 pub use self::by_epoch::ByEpoch;
 pub use self::by_log::ByLog;

@@ -11,14 +11,15 @@
 //!
 //! The table only stores state: it makes no decisions and has no clock. It lends a part of its
 //! state only to that part's [writer](super::writers). The table itself touches those parts only to
-//! drop references to a removed node or an unassigned slot, and to clamp their times.
+//! drop references to a removed node or an unassigned slot, to unassign the slots of a demoted
+//! node, to reset this node's identity, and to clamp their times.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::import_state::ImportStates;
 use super::node::{FailoverState, GossipState, Node, TABLE_FLAGS, UNANSWERED_MAX};
 use super::sorted_nodes::SortedNodes;
-use super::writers::{Failover, Gossip, Key, Ownership};
+use super::writers::{Failover, Gossip, Key, Ownership, SlotMap};
 use crate::base::{ConfigEpoch, Epoch, Millis, NodeId, Slot, SlotSet};
 use crate::cluster::frame::NodeFlags;
 
@@ -226,7 +227,7 @@ impl NodeTable {
     }
 
     /// Updates the slot map and returns the previous owner.
-    fn set_owner(&mut self, slot: Slot, owner: Option<NodeId>) -> Option<NodeId> {
+    fn replace_owner(&mut self, slot: Slot, owner: Option<NodeId>) -> Option<NodeId> {
         let at = slot.index();
         if at > 0 {
             self.begins_share[at] = self.owner[at - 1] != owner;
@@ -237,11 +238,19 @@ impl NodeTable {
         std::mem::replace(&mut self.owner[at], owner)
     }
 
+    /// Gives the slot to a known node, or leaves it without an owner.
+    pub fn set_owner(&mut self, slot: Slot, owner: Option<NodeId>, _: Key<SlotMap>) {
+        match owner {
+            Some(id) => self.assign(slot, id),
+            None => self.unassign(slot),
+        }
+    }
+
     /// Makes the known node `id` the slot's owner, and removes the slot from `not_claimed`.
     ///
     /// With its first slot, a primary becomes a target for replica migration if any other primary
     /// has a replica.
-    pub fn assign(&mut self, slot: Slot, id: NodeId) {
+    pub(super) fn assign(&mut self, slot: Slot, id: NodeId) {
         self.unassign(slot);
         let is_first = self.nodes.get(id).is_some_and(|node| node.slot_count == 0);
         let wants_replicas = is_first && self.is_replicated(|primary| primary != id);
@@ -249,7 +258,7 @@ impl NodeTable {
         node.role.set(NodeFlags::MIGRATE_TO, wants_replicas || node.has(NodeFlags::MIGRATE_TO));
         node.slots.insert(slot);
         node.slot_count += 1;
-        self.set_owner(slot, Some(id));
+        self.replace_owner(slot, Some(id));
     }
 
     /// The slots whose owner has stopped claiming them.
@@ -259,7 +268,7 @@ impl NodeTable {
     }
 
     /// Records whether a slot's owner still claims it.
-    pub fn set_claimed(&mut self, slot: Slot, is_claimed: bool) {
+    pub fn set_claimed(&mut self, slot: Slot, is_claimed: bool, _: Key<SlotMap>) {
         match is_claimed {
             true => self.not_claimed.remove(slot),
             false => self.not_claimed.insert(slot),
@@ -267,7 +276,7 @@ impl NodeTable {
     }
 
     /// Raises a node's config epoch to `epoch`, unless it is higher already.
-    pub fn raise_config_epoch(&mut self, id: NodeId, epoch: ConfigEpoch) {
+    pub fn raise_config_epoch(&mut self, id: NodeId, epoch: ConfigEpoch, _: Key<SlotMap>) {
         if let Some(node) = self.get_mut(id) {
             node.config_epoch = node.config_epoch.max(epoch);
         }
@@ -299,8 +308,8 @@ impl NodeTable {
 
     /// Leaves the slot without an owner. This ends its MIGRATING state, which only an owner can
     /// have.
-    pub fn unassign(&mut self, slot: Slot) {
-        if let Some(id) = self.owner_id(slot).and_then(|_| self.set_owner(slot, None)) {
+    pub(super) fn unassign(&mut self, slot: Slot) {
+        if let Some(id) = self.owner_id(slot).and_then(|_| self.replace_owner(slot, None)) {
             let node = self.nodes.get_mut(id).expect("I2: owners are known");
             node.slots.remove(slot);
             node.slot_count -= 1;
@@ -318,7 +327,7 @@ impl NodeTable {
     }
 
     /// Unassigns all slots that `id` owns.
-    pub fn unassign_all(&mut self, id: NodeId) {
+    pub(super) fn unassign_all(&mut self, id: NodeId) {
         let slots: Vec<Slot> =
             self.nodes.get(id).map(|node| node.slots.iter().collect()).unwrap_or_default();
         slots.into_iter().for_each(|slot| self.unassign(slot));

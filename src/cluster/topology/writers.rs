@@ -13,6 +13,7 @@ pub type Key<Component> = <Component as Writer>::Key;
 pub enum Gossip {}
 pub enum Jobs {}
 pub enum Ownership {}
+pub enum SlotMap {}
 pub enum ShardBridge {}
 pub enum Failover {}
 

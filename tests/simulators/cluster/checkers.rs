@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use protocols::base::{NodeId, Slot, SlotSet};
 use protocols::cluster::frame::{Body, Frame};
 
+use super::disk::SavedClaims;
 use crate::shared::history::Key;
 
 /// The description of a violated invariant.
@@ -12,7 +13,7 @@ pub type Violation = String;
 
 /// Checks that the epochs in a node's frames never decrease, even across a restart, and are on disk
 /// before they are sent.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Epochs {
     /// Current epoch and config epoch last sent.
     sent: BTreeMap<NodeId, (u64, u64)>,
@@ -52,8 +53,34 @@ impl Epochs {
     }
 }
 
+/// Checks that the slots which a frame claims for its sender were on the sender's disk first.
+pub fn announce_saved(frame: &Frame, saved: &SavedClaims) -> Result<(), Violation> {
+    let header = &frame.header;
+    let in_header = header.primary.is_none().then_some((header.config_epoch, &header.slots));
+    let in_body = match &frame.body {
+        Body::Update { node, config_epoch, slots } if *node == header.sender => {
+            Some((*config_epoch, slots))
+        }
+        _ => None,
+    };
+    for (epoch, slots) in in_header.into_iter().chain(in_body) {
+        if let Some(slot) = saved.first_unsaved(epoch, slots) {
+            return Err(format!("slot {slot} is claimed in epoch {epoch} before that is on disk"));
+        }
+    }
+    Ok(())
+}
+
+/// Checks that the slots which a node serves were on its disk first.
+pub fn serve_saved(served: &SlotSet, saved: &SavedClaims) -> Result<(), Violation> {
+    match saved.first_unsaved(saved.epoch, served) {
+        Some(slot) => Err(format!("slot {slot} is served before its claim is on disk")),
+        None => Ok(()),
+    }
+}
+
 /// Checks that a node votes at most once per epoch, and persists the vote before sending it.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Votes {
     given: BTreeMap<(NodeId, u64), usize>,
 }
@@ -85,7 +112,7 @@ impl Votes {
 }
 
 /// Checks that no two primaries claim a slot in the same config epoch.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Owners {
     claims: BTreeMap<u64, BTreeMap<NodeId, SlotSet>>,
     /// Each node's latest claim, which most frames repeat.
@@ -132,7 +159,7 @@ pub fn serve_from_one_shard(key: Key, leaders: &[usize]) -> Result<(), Violation
 
 /// Checks the keys of migrating slots: one node serves them, and none is lost, duplicated or
 /// resurrected.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Keys {
     answered: BTreeMap<Slot, BTreeSet<u64>>,
     count: u64,
@@ -214,7 +241,7 @@ impl Loss {
 }
 
 /// All checkers.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Checkers {
     pub epochs: Epochs,
     pub votes: Votes,
@@ -228,6 +255,7 @@ mod tests {
     use protocols::cluster::frame::{Header, MessageFlags, NodeFlags};
 
     use super::*;
+    use crate::cluster::disk::Disk;
 
     fn frame(sender: u64, current: u64, config: u64, slot: u16, body: Body) -> Frame {
         let header = Header {
@@ -257,6 +285,24 @@ mod tests {
         assert!(epochs.see(&frame(1, 6, 3, 0, Body::MfStart), 5).is_err());
         assert!(epochs.see(&frame(1, 6, 2, 0, Body::MfStart), 6).is_err());
         assert!(epochs.see(&frame(1, 6, 7, 0, Body::MfStart), 6).is_err());
+    }
+
+    #[test]
+    fn slots_that_are_announced_or_served_before_their_fsync_are_found() {
+        let file = |slots| format!("a :1@2 myself,master - 0 0 3 connected {slots}\nvars\n");
+        let mut disk = Disk::default();
+        disk.write(file("1-4 7 [8-<-b]"), true);
+        disk.write(file("1-9"), false);
+        let saved = disk.claims();
+        for (slot, is_saved) in [(0, false), (1, true), (4, true), (7, true), (8, false)] {
+            let claim = frame(1, 5, 3, slot, Body::MfStart);
+            assert_eq!(announce_saved(&claim, saved).is_ok(), is_saved);
+            let Header { sender: node, config_epoch, slots, .. } = claim.header;
+            assert_eq!(serve_saved(&slots, saved).is_ok(), is_saved);
+            let update = frame(1, 5, 3, 1, Body::Update { node, config_epoch, slots });
+            assert_eq!(announce_saved(&update, saved).is_ok(), is_saved);
+        }
+        assert!(announce_saved(&frame(1, 5, 4, 1, Body::MfStart), saved).is_err(), "a new epoch");
     }
 
     #[test]

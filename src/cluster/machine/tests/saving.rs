@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::cluster::admin::SetSlot;
+use crate::cluster::io::Order;
 
 impl Fixture {
     /// Sends a PING from b, and returns the header of the PONG.
@@ -9,6 +10,22 @@ impl Fixture {
         self.actions.clear();
         self.ping_from('b', vec![]);
         self.sent_to('b').pop().expect("a pong").header
+    }
+
+    /// Whether the latest order among the actions pauses the slot.
+    fn pauses(&self, slot: Slot) -> Option<bool> {
+        self.actions.iter().rev().find_map(|action| match action {
+            Action::Migration(Order::PauseSlots(paused)) => Some(paused.all.contains(slot)),
+            _ => None,
+        })
+    }
+
+    /// Whether the latest view among the actions gives the slot to this node.
+    fn routes_here(&self, slot: Slot) -> Option<bool> {
+        self.actions.iter().rev().find_map(|action| match action {
+            Action::ViewChanged(view) => Some(view.is_mine(slot)),
+            _ => None,
+        })
     }
 
     fn syncs(&self) -> usize {
@@ -151,4 +168,49 @@ fn consecutive_setslot_commands_share_a_save() {
     fixture.now = fixture.now + Millis(100);
     fixture.step(Input::Tick);
     assert_eq!((saves(&fixture), fixture.machine.saved_text().matches("-<-").count()), (2, 10));
+}
+
+#[test]
+fn a_new_slot_is_neither_announced_nor_served_before_its_fsync() {
+    let ways: [fn(&mut Fixture, Slot); 3] = [
+        |it, slot| assert!(it.admin(&Admin::AddSlots(vec![slot])).is_ok()),
+        |it, slot| assert!(it.admin(&Admin::SetSlot(slot, SetSlot::Node("a".repeat(40)))).is_ok()),
+        |it, slot| it.step(Input::Loaded { slots: SlotSet::from_iter([slot]) }),
+    ];
+    let slot = Slot::new(5).expect("a slot");
+    for gain in ways {
+        let mut fixture = Fixture::new();
+        fixture.admin(&Admin::DelSlots(vec![slot])).expect("owned");
+        fixture.disk = Disk::Stalls;
+        fixture.actions.clear();
+        gain(&mut fixture, slot);
+        let Action::Persist { number, sync: true } = fixture.actions[0] else { panic!("no fsync") };
+        assert_eq!(fixture.machine.awaited_save(), None, "no reply waits");
+        assert_eq!(fixture.pauses(slot), Some(true));
+        assert!(!fixture.answer().slots.contains(slot));
+
+        fixture.actions.clear();
+        fixture.step(Input::Saved { number, is_done: true });
+        assert_eq!(fixture.pauses(slot), Some(false));
+        assert!(fixture.sent_to('c').pop().expect("a broadcast").header.slots.contains(slot));
+    }
+}
+
+#[test]
+fn a_slot_whose_save_has_failed_is_refused_until_the_disk_works() {
+    let mut fixture = Fixture::new();
+    let slot = Slot::new(5).expect("a slot");
+    fixture.disk = Disk::Fails;
+    // The slot leaves and returns while an earlier claim, which includes it, is still announced.
+    for command in [Admin::BumpEpoch, Admin::DelSlots(vec![slot]), Admin::AddSlots(vec![slot])] {
+        fixture.admin(&command).expect("allowed");
+    }
+    assert_eq!(fixture.routes_here(slot), Some(false));
+    assert_ne!(fixture.pauses(slot), Some(true));
+    assert!(!fixture.answer().slots.contains(slot));
+
+    fixture.disk = Disk::Works;
+    fixture.advance_clock(Millis(1100), "bcde");
+    assert_eq!(fixture.routes_here(slot), Some(true));
+    assert!(fixture.answer().slots.contains(slot));
 }

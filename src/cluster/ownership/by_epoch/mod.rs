@@ -17,6 +17,7 @@ use crate::cluster::context::Context;
 use crate::cluster::frame::{Body, Header, NodeFlags};
 use crate::cluster::gossip::{Bus, lease_grant};
 use crate::cluster::jobs::Jobs;
+use crate::cluster::ownership::slot_map::{self, Announce, ClaimEpoch};
 use crate::cluster::topology::{Node, slots_of};
 
 /// How long a primary may take to remove the keys of slots that it has lost.
@@ -78,7 +79,7 @@ impl ByEpoch {
                 continue;
             }
             if owner_id == Some(subject) {
-                cx.table.set_claimed(slot, claims.contains(slot));
+                slot_map::record_claimed(cx, slot, claims.contains(slot));
                 continue;
             }
             let is_given = owner_id == Some(my_id) && given.contains(slot);
@@ -93,7 +94,7 @@ impl ByEpoch {
                 lost.insert(slot);
             }
             let target = cx.table.open().migrating.get(&slot).copied().filter(|_| is_same_shard);
-            cx.table.assign(slot, subject);
+            slot_map::record_owner(cx, slot, Some(subject));
             cx.table.open_mut(KEY).migrating.extend(target.map(|target| (slot, target)));
             losers.extend(owner_id);
             moved.insert(slot);
@@ -178,6 +179,7 @@ impl ByEpoch {
         }
         let arriving = slots_of(&cx.table.open().arriving);
         let lost = std::mem::take(&mut self.lost_before);
+        let mut unowned = SlotSet::empty();
         for slot in slots.iter().filter(|slot| !arriving.contains(*slot)) {
             match cx.table.owner_id(slot) {
                 _ if cx.table.open().importing.contains_key(&slot) => continue,
@@ -188,7 +190,7 @@ impl ByEpoch {
                 }
                 None => {
                     warn!(slot = slot.number(), "keys in an unassigned slot: taking the slot");
-                    cx.table.assign(slot, me);
+                    unowned.insert(slot);
                 }
                 Some(owner) => {
                     let number = slot.number();
@@ -198,6 +200,9 @@ impl ByEpoch {
             }
             cx.save();
             cx.refresh_state();
+        }
+        if !unowned.is_empty() {
+            slot_map::claim(cx, &unowned, ClaimEpoch::Unchanged, Announce::Broadcast);
         }
     }
 
@@ -269,7 +274,7 @@ pub fn resolve_collision(cx: &mut Context, sender: NodeId, header: &Header) {
     }
     let epoch = cx.current_epoch().next();
     warn!(node = %sender, epoch = epoch.0, "config epoch collision resolved");
-    cx.take_epoch(epoch);
+    slot_map::renew_claim(cx, ClaimEpoch::Given(epoch), Announce::WithNextPings);
 }
 
 /// Whether the header of a replica needs no correction of its primary's slots or config epoch.

@@ -7,6 +7,7 @@ use crate::base::{ConfigEpoch, Epoch, NodeId, SlotSet};
 use crate::cluster::context::Context;
 use crate::cluster::frame::{Header, NodeFlags};
 use crate::cluster::gossip::{failure, lease_grant};
+use crate::cluster::ownership::slot_map;
 use crate::cluster::topology::Node;
 
 /// Records that another node has become a primary.
@@ -48,7 +49,7 @@ pub fn accept_update(cx: &mut Context, subject: NodeId, config_epoch: ConfigEpoc
     if node.is_replica() {
         becomes_primary(cx, subject);
     }
-    cx.table.raise_config_epoch(subject, config_epoch);
+    slot_map::record_config_epoch(cx, subject, config_epoch);
     let epoch = Epoch(config_epoch.0).max(cx.current_epoch());
     cx.raise_epoch(epoch);
     true

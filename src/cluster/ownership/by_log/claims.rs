@@ -16,7 +16,7 @@ use tracing::{info, warn};
 
 use super::handover::Purpose;
 use super::{ByLog, Step, peers};
-use crate::base::{ConfigEpoch, Epoch, Millis, NodeId, Slot, SlotSet};
+use crate::base::{ConfigEpoch, Millis, NodeId, Slot, SlotSet};
 use crate::cluster::context::Context;
 use crate::cluster::frame::{Header, NodeFlags};
 use crate::cluster::gossip::Bus;
@@ -24,6 +24,7 @@ use crate::cluster::io::Stage;
 use crate::cluster::jobs::Jobs;
 use crate::cluster::ownership::KEY;
 use crate::cluster::ownership::ranges_for_log;
+use crate::cluster::ownership::slot_map::{self, Announce, ClaimEpoch};
 use crate::cluster::topology::Node;
 use crate::shard::slots::{Acquisition, Decision, OpenSlot, SlotEntry, SlotState};
 
@@ -48,7 +49,7 @@ impl ByLog {
         let stale = cx.table.me().slots.without(&state.owned).without(&state.released());
         if !stale.is_empty() {
             info!(slots = %ranges_for_log(&stale), "dropping claims that the shard's log lacks");
-            stale.iter().for_each(|slot| cx.table.unassign(slot));
+            slot_map::unassign(cx, &stale);
             cx.save_soon();
             cx.refresh_state();
             bus.send_pongs(cx, |_| true);
@@ -142,13 +143,8 @@ impl ByLog {
         let claimable = self.claimable(cx, jobs, state);
         let slots = self.gains.iter().fold(claimable, |slots, (_, gain)| slots.without(gain));
         let epochs = acquisitions(state).chain(&state.unconfirmed).map(|it| it.epoch);
-        if let Some(epoch) = epochs.max().filter(|_| !slots.is_empty()) {
-            // The source may have just raised its epoch, without announcing it to any other node.
-            cx.raise_epoch(cx.current_epoch().max(Epoch(epoch.0)));
-            self.claim_above(cx, &slots, Some(epoch));
-        } else {
-            self.claim_slots(cx, &slots, true);
-        }
+        // The source may have just raised its epoch, without announcing it to any other node.
+        self.claim_above(cx, &slots, Some(epochs.max().unwrap_or_default()));
     }
 
     /// Assigns slots to this node in the slot map. With `bump`, its claim beats every known one.
@@ -157,23 +153,15 @@ impl ByLog {
     }
 
     fn claim_above(&mut self, cx: &mut Context, slots: &SlotSet, epoch: Option<ConfigEpoch>) {
-        let me = cx.my_id();
         let slots = slots.without(&cx.table.me().slots);
         if slots.is_empty() {
             return;
         }
         let rivals = slots.iter().filter_map(|slot| cx.table.owner(slot));
-        let rival = rivals.map(|node| node.config_epoch).max();
-        cx.defer_claims(true);
-        slots.iter().for_each(|slot| cx.table.assign(slot, me));
-        if epoch.is_some()
-            && cx.bump_epoch().is_none()
-            && Some(cx.table.me().config_epoch) <= epoch.max(rival)
-        {
-            cx.bump_own_epoch();
-        }
+        let rival = rivals.map(|node| node.config_epoch).max().unwrap_or_default();
+        let epoch = epoch.map_or(ClaimEpoch::Unchanged, |it| ClaimEpoch::Above(it.max(rival)));
+        slot_map::claim(cx, &slots, epoch, Announce::Broadcast);
         self.drained_to = None;
-        cx.refresh_state();
     }
 
     /// Gives slots that have left the log to their new owner in the slot map, and has their keys
@@ -181,12 +169,7 @@ impl ByLog {
     pub(super) fn hand_over(&mut self, cx: &mut Context, slots: &SlotSet, owner: Option<NodeId>) {
         let owner = owner.filter(|id| cx.table.get(*id).is_some_and(Node::is_primary));
         let mine = slots.intersection(&cx.table.me().slots);
-        for slot in mine.iter() {
-            match owner {
-                Some(owner) => cx.table.assign(slot, owner),
-                None => cx.table.unassign(slot),
-            }
-        }
+        mine.iter().for_each(|slot| slot_map::record_owner(cx, slot, owner));
         cx.drop_keys(slots.iter());
         cx.save_soon();
         cx.refresh_state();

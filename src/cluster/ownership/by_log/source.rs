@@ -16,6 +16,7 @@ use crate::cluster::frame::TransferMessage;
 use crate::cluster::io::{ExportCommand, Order, Stage};
 use crate::cluster::jobs::{Job, Jobs, Side};
 use crate::cluster::ownership::ranges_for_log;
+use crate::cluster::ownership::slot_map::{self, Announce, ClaimEpoch};
 use crate::cluster::topology::nodes_conf::ranges;
 use crate::shard::slots::{Release, SlotEntry, SlotLogId, SlotState, TransferId};
 
@@ -288,7 +289,7 @@ impl ByLog {
                 self.end_released_job(cx, jobs, release, Stage::Success, "");
             } else {
                 warn!(%slots, "GIVE-UP-DATA: taking slots back, the target's writes are lost");
-                cx.take_overriding_epoch();
+                slot_map::renew_claim(cx, ClaimEpoch::Overriding, Announce::Broadcast);
                 let assign = Step::Assign { slots: release.slots.clone(), bump: true };
                 self.append(cx, SlotEntry::Reclaim(*id), [assign]);
                 self.end_released_job(cx, jobs, release, Stage::Cancelled, "");

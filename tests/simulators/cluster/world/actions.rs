@@ -1,6 +1,7 @@
 //! The simulated driver: it performs the nodes' actions and reports replication progress to them.
 
 use protocols::base::{Millis, NodeId};
+use protocols::cluster::migration::Order;
 use protocols::cluster::{Action, Input, OldData};
 
 use super::saving::Save;
@@ -12,6 +13,9 @@ impl World {
     /// Performs actions in order. The process may crash between any two.
     pub(super) fn perform(&mut self, node: usize, actions: Vec<Action>) {
         self.hash_step(node, &actions);
+        let changes_routing = actions.iter().any(|action| {
+            matches!(action, Action::ViewChanged(_) | Action::Migration(Order::PauseSlots(_)))
+        });
         for action in actions {
             if self.rng.chance(self.faults.crash_between_actions) {
                 self.note(format!("node {node} crashes before {:.40}", format!("{action:?}")));
@@ -52,6 +56,9 @@ impl World {
                 Action::DropAllKeys => self.drop_all_keys(node),
                 Action::Deliver { .. } | Action::PrimaryConfirmed => {}
             }
+        }
+        if changes_routing {
+            self.check_served_slots(node);
         }
     }
 

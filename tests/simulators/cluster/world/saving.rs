@@ -4,8 +4,11 @@ use protocols::base::Millis;
 use protocols::cluster::Input;
 
 use super::{Event, World};
+use crate::cluster::checkers;
+use crate::cluster::disk::slots_in;
 
 /// A request to save `nodes.conf`.
+#[derive(Clone)]
 pub(super) struct Save {
     pub number: u64,
     pub text: String,
@@ -35,5 +38,23 @@ impl World {
         }
         self.nodes[node].saved = number;
         self.step(node, Input::Saved { number, is_done });
+    }
+
+    /// Checks the slots that the node's view gives to it, and that are not paused.
+    pub(super) fn check_served_slots(&self, node: usize) {
+        let sim = &self.nodes[node];
+        let Some(view) = sim.view.as_ref().filter(|view| view.my_primary.is_none()) else { return };
+        let Some(machine) = &sim.machine else { return };
+        let saved = sim.disk.claims();
+        // The view is slow to scan, so skip it in the usual case.
+        if saved.first_unsaved(saved.epoch, &machine.table().me().slots).is_none() {
+            return;
+        }
+        let own = view.runs().filter(|(first, ..)| view.is_mine(*first));
+        let own = slots_in(own.map(|(first, count, _)| first.index()..first.index() + count));
+        let served = own.without(&sim.paused_slots.all);
+        if let Err(violation) = checkers::serve_saved(&served, saved) {
+            self.fail(&format!("node {node}: {violation}"));
+        }
     }
 }

@@ -248,7 +248,7 @@ fn target_does_not_take_an_imported_slot_that_has_no_owner_in_its_slot_map() {
     // In a failover, the target may learn of the demotion before it learns of the promotion.
     [S, S2].into_iter().for_each(|node| world.nodes[node].is_isolated = true);
     let table = &mut world.nodes[T].machine.context().table;
-    table.unassign_all(id(S));
+    table.demote(id(S));
     let demoted = table.edit(id(S));
     demoted.role = NodeFlags::REPLICA;
     demoted.gossip.flags = NodeFlags::empty();
