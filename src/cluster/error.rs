@@ -119,8 +119,10 @@ pub enum AdminError {
     SlotUnassigned(Slot),
     #[error("DB must be empty to perform CLUSTER FLUSHSLOTS.")]
     FlushWithKeys,
-    #[error("Only an empty primary without min-replicas-to-ack can take the slots of a lost shard")]
+    #[error("Only an empty node without min-replicas-to-ack can take the slots of a lost shard")]
     CannotTakeLostSlots,
+    #[error("A primary with slots or keys cannot abandon its shard")]
+    CannotAbandonShard,
     #[error("Please use SETSLOT only with masters.")]
     SetSlotOnReplica,
     #[error("Invalid CLUSTER SETSLOT action or number of arguments. Try CLUSTER HELP")]

@@ -5,6 +5,7 @@ mod fleet;
 mod formation;
 mod healing;
 mod memory_limit;
+mod misses;
 mod pods;
 mod repair;
 mod scaling;

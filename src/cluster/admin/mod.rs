@@ -40,8 +40,12 @@ pub enum Admin {
     Failover(Failover),
     /// FAILOVER GIVE-UP-DATA: a forced failover to this node, despite possible data loss.
     GiveUpData,
-    /// The autopilot's step by which an empty primary takes the slots of a lost shard.
+    /// The autopilot's step by which an empty node takes the slots of a lost shard.
     TakeLostSlots(SlotSet),
+    /// The autopilot's step by which a node leaves a shard without data, and needs no release.
+    AbandonShard,
+    /// The autopilot's step by which a cache's replica deletes keys that are too old to be served.
+    DropOutdatedKeys,
     Reset {
         hard: bool,
     },

@@ -79,7 +79,7 @@ pub fn take_lost_slots(
     caller: AdminContext<'_>,
 ) -> Result<(), AdminError> {
     let me = cx.table.me();
-    let is_empty = me.is_primary() && me.slot_count == 0 && caller.keys.is_empty();
+    let is_empty = me.slot_count == 0 && caller.keys.is_empty();
     if !is_empty || !cx.is_guarantee_off() || slots.is_empty() {
         return Err(AdminError::CannotTakeLostSlots);
     }

@@ -16,7 +16,7 @@ pub(super) struct Member<'a> {
     pub named: &'a Entry,
     /// The node's status if the node is *live*: it has answered the poll, and the bus reaches it.
     pub live: Option<&'a Status>,
-    /// How long the node has been *dead*: it is marked as failing, and does not answer the poll.
+    /// How long the node has been dead, see [`Poll::is_dead`].
     pub dead_for: Option<Millis>,
     /// The node does not answer the poll, and another node answers under its name.
     pub is_displaced: bool,
@@ -27,22 +27,56 @@ pub(super) struct Member<'a> {
     pub is_kept: bool,
 }
 
+impl Member<'_> {
+    pub fn is_live(&self) -> bool {
+        self.live.is_some()
+    }
+
+    pub fn is_dead(&self) -> bool {
+        self.dead_for.is_some()
+    }
+
+    /// Whether the node is absent, but keeps its place.
+    pub fn is_awaited(&self) -> bool {
+        !self.is_live() && !self.is_lost
+    }
+}
+
 /// A primary and its replicas. A new node is a shard of one, and so is a replica without a primary.
 pub(super) struct Shard<'a> {
     pub primary: Member<'a>,
     /// The shard's nodes, including the primary, sorted by name.
     pub members: Vec<Member<'a>>,
     pub slots: usize,
-    /// Other shards serve all slots, so any keys here are left from an earlier shard or migration.
-    pub is_redundant: bool,
-    /// The primary is lost. That includes a failed one that only its replica knows: gossip does not
-    /// spread a node without an address.
-    pub is_orphaned: bool,
+    /// Steady primaries of other shards serve all slots, so any keys here are left from an earlier
+    /// shard or migration. In a new cluster, slot 0 stands for all slots.
+    is_redundant: bool,
 }
 
 impl<'a> Shard<'a> {
     pub fn name(&self) -> String {
         self.primary.named.name()
+    }
+
+    pub fn has_slots(&self) -> bool {
+        self.slots > 0
+    }
+
+    pub fn live(&self) -> impl Iterator<Item = &'a Status> {
+        self.members.iter().filter_map(|member| member.live)
+    }
+
+    /// The live replicas.
+    pub fn replicas(&self) -> impl Iterator<Item = &'a Status> {
+        self.live().filter(|node| node.me.is_replica)
+    }
+
+    pub fn lost(&self) -> impl Iterator<Item = NodeId> {
+        self.members.iter().filter_map(|member| member.is_lost.then_some(member.entry.id))
+    }
+
+    pub fn has_lost(&self, id: NodeId) -> bool {
+        self.lost().any(|lost| lost == id)
     }
 
     pub fn kept(&self) -> impl Iterator<Item = &Member<'a>> {
@@ -67,27 +101,33 @@ impl<'a> Shard<'a> {
         self.members.iter().any(|member| member.is_displaced && has_name_of(node, member.named))
     }
 
-    /// A replica that refuses its primary's log.
-    pub fn foreign_replica(&self) -> Option<&'a Status> {
-        let mut live = self.members.iter().filter_map(|member| member.live);
-        live.find(|node| node.membership.as_ref().is_some_and(|it| it.has_foreign_primary))
+    /// Whether the shard lacks a primary or a quorum, or has a replica of another group.
+    fn is_broken(&self) -> bool {
+        self.primary.is_lost
+            || self.primary.entry.is_replica
+            || self.live().any(|node| node.lacks_quorum() || node.has_foreign_primary())
+    }
+
+    /// Whether the shard is broken, and other shards serve all slots. Its replicas' keys are then
+    /// obsolete, and their deletion may never arrive.
+    pub fn is_disposable(&self) -> bool {
+        self.is_redundant && self.is_broken()
     }
 
     /// Whether the shard has no slots or keys, and is not about to get any.
     pub fn is_unused(&self) -> bool {
-        let is_obsolete = self.is_redundant && self.is_orphaned;
-        let mut live = self.members.iter().filter_map(|member| member.live);
-        self.slots == 0 && live.all(|it| is_obsolete || !(it.is_migrating || it.local.has_keys))
+        let mut holders = self.live().filter(|node| node.is_migrating || node.local.has_keys);
+        !self.has_slots() && holders.all(|node| node.me.is_replica && self.is_disposable())
     }
 
     /// Why the shard is not *healthy*: a live node is not in sync, or the guarantee is not active.
     pub fn weakness(&self) -> Option<String> {
         let membership = self.primary.live.and_then(|it| it.membership.as_ref());
-        self.members.iter().filter_map(|member| member.live).find_map(|node| {
+        self.live().find_map(|node| {
             let is_listed = membership.is_none_or(|it| it.members.contains(&node.me.id));
             let problem = (node.local.is_loading.then_some("it is loading its dataset"))
                 .or(node.local.link_problem.as_deref())
-                .or(node.membership.as_ref().and_then(|it| it.problem.as_deref()))
+                .or(node.shard_problem())
                 .or((!is_listed).then_some("it is not yet a member of its shard"))?;
             Some(format!("waiting for {}: {problem}", node.me.name()))
         })
@@ -114,35 +154,28 @@ impl<'a> Inventory<'a> {
         replace_after: Millis,
     ) -> Self {
         let shape = me.local.shape.unwrap_or_default();
-        let is_silent = |entry: &Entry| poll.get(entry.id).is_none();
-        let named = |entry: &'a Entry| {
-            let own = poll.get(entry.id).map(|it| &it.me);
-            let others = poll.all().filter_map(|it| it.entry(entry.id));
-            let mut known = [entry].into_iter().chain(others);
-            own.or_else(|| known.find(|it| !it.hostname.is_empty())).unwrap_or(entry)
-        };
-        let has_namesake = |old: &'a Entry| {
-            is_silent(old) && poll.all().any(|new| has_name_of(&new.me, named(old)))
-        };
         // Nodes can swap addresses when they restart. So a node at another's address is a
         // replacement only if the cluster has enough nodes without the displaced ones.
-        let remaining = me.entries().filter(|it| !has_namesake(it)).count();
-        let member = |entry: &'a Entry| {
-            let live = poll.get(entry.id).filter(|_| !entry.is_failing);
-            let is_certain = !named(entry).hostname.is_empty() || remaining >= shape.nodes();
-            let is_displaced = is_certain && has_namesake(entry);
-            let dead_for = (entry.is_failing && is_silent(entry)).then(|| dead_for(entry.id));
-            Member {
-                entry: live.map_or(entry, |it| &it.me),
-                named: named(entry),
+        let remaining = me.entries().filter(|entry| !has_namesake(poll, entry)).count();
+        let mut members = Vec::new();
+        for entry in me.entries() {
+            let live = if entry.is_failing { None } else { poll.get(entry.id) };
+            let named = named(poll, entry);
+            let is_certain = !named.hostname.is_empty() || remaining >= shape.nodes();
+            let is_displaced = is_certain && has_namesake(poll, entry);
+            let dead_for = poll.is_dead(entry).then_some(dead_for(entry.id));
+            let is_lost = dead_for >= Some(if is_displaced { Millis::ZERO } else { replace_after });
+            let entry = live.map_or(entry, |node| &node.me);
+            members.push(Member {
+                entry,
+                named,
                 live,
                 dead_for,
                 is_displaced,
-                is_lost: dead_for.is_some_and(|time| is_displaced || time >= replace_after),
+                is_lost,
                 is_kept: false,
-            }
-        };
-        let mut members: Vec<_> = me.entries().map(member).collect();
+            });
+        }
         members.sort_by_cached_key(|it| (sort_key(&it.named.name()), it.entry.id));
         let present = members.iter_mut().filter(|member| !member.is_lost && !member.is_displaced);
         present.take(shape.nodes()).for_each(|member| member.is_kept = true);
@@ -159,6 +192,39 @@ impl<'a> Inventory<'a> {
         self.members.iter().filter_map(|member| member.live)
     }
 
+    /// The shards with slots.
+    pub fn owners(&self) -> impl Iterator<Item = &Shard<'a>> {
+        self.shards().filter(|shard| shard.has_slots())
+    }
+
+    /// The live primaries with slots.
+    pub fn live_owners(&self) -> impl Iterator<Item = &'a Status> {
+        self.live().filter(|node| node.me.has_slots())
+    }
+
+    /// A node's entries in the tables of the live nodes.
+    pub fn entries_of(&self, id: NodeId) -> impl Iterator<Item = &'a Entry> {
+        self.live().filter_map(move |node| node.entry(id))
+    }
+
+    /// Whether the member list of a live primary with slots names `node`.
+    pub fn is_listed_by_owner(&self, node: &Status) -> bool {
+        let mut lists = self.live_owners().flat_map(|owner| &owner.membership);
+        lists.any(|list| list.listed.contains(&node.me.id))
+    }
+
+    pub fn is_kept(&self, id: NodeId) -> bool {
+        self.members.iter().any(|member| member.entry.id == id && member.is_kept)
+    }
+
+    pub fn has_enough_live_nodes(&self) -> bool {
+        self.live().count() >= self.shape.nodes()
+    }
+
+    pub fn lacks_shard(&self) -> bool {
+        self.targets.len() < self.shape.shards.into()
+    }
+
     /// The target shards that have fewer nodes than desired, not counting lost and surplus nodes.
     pub fn incomplete(&self) -> impl Iterator<Item = &Shard<'a>> {
         self.targets.iter().filter(|shard| shard.kept().count() < self.shape.shard_size())
@@ -166,8 +232,7 @@ impl<'a> Inventory<'a> {
 
     /// Whether a shard with slots lacks a node, and `node` may have to fill that place.
     pub fn has_place_for(&self, node: NodeId) -> bool {
-        self.members.iter().any(|member| member.entry.id == node && member.is_kept)
-            && self.incomplete().any(|shard| shard.slots > 0)
+        self.is_kept(node) && self.incomplete().any(Shard::has_slots)
     }
 
     /// The number of nodes that the shape still needs.
@@ -177,10 +242,27 @@ impl<'a> Inventory<'a> {
 
     /// Whether the cluster is new: no slot has an owner except slot 0, which the founder takes.
     pub fn is_forming(&self) -> bool {
-        // Others may still list slots that the founder had announced, but lost in a crash.
-        let others = self.live().flat_map(Status::entries).filter(|it| it.id != self.me.me.id);
-        others.chain([&self.me.me]).flat_map(|it| &it.slots).all(|it| *it == (0, 0))
+        is_forming(&self.members)
     }
+}
+
+fn is_forming(members: &[Member<'_>]) -> bool {
+    let mut entries = members.iter().filter_map(|member| member.live).flat_map(Status::entries);
+    entries.all(|entry| matches!(entry.slots[..], [] | [(0, 0)]))
+}
+
+/// See [`Member::named`].
+fn named<'a>(poll: &'a Poll, entry: &'a Entry) -> &'a Entry {
+    if let Some(node) = poll.get(entry.id) {
+        return &node.me;
+    }
+    let others = poll.all().filter_map(|node| node.entry(entry.id));
+    [entry].into_iter().chain(others).find(|it| !it.hostname.is_empty()).unwrap_or(entry)
+}
+
+/// Whether another node answers in place of this one.
+fn has_namesake(poll: &Poll, old: &Entry) -> bool {
+    poll.get(old.id).is_none() && poll.all().any(|new| has_name_of(&new.me, named(poll, old)))
 }
 
 /// Whether `new` has the name of `old`. If the bus has cleared the address of `old`, because
@@ -198,27 +280,30 @@ fn sort_key(name: &str) -> Vec<(usize, Vec<u8>)> {
 /// The shards, in the order of their primaries' names.
 fn shards<'a>(members: &[Member<'a>]) -> Vec<Shard<'a>> {
     let by_id: BTreeMap<_, _> = members.iter().map(|it| (it.entry.id, it.entry)).collect();
-    // Follow the chain of primaries: after a failover, a replica may still name the former primary.
-    let head = |member: &Member<'a>| {
-        let chain = std::iter::successors(Some(member.entry), |it| Some(*by_id.get(&it.primary?)?));
-        chain.take(members.len()).find(|it| !it.is_replica).unwrap_or(member.entry).id
-    };
-    let heads: Vec<_> = members.iter().map(|member| (head(member), *member)).collect();
-    let live = members.iter().filter_map(|member| member.live);
-    let steady = live.filter(|it| !it.is_migrating && !it.has_open_slots && !it.lacks_quorum());
-    let is_covered = steady.map(|it| it.me.slot_count()).sum::<usize>() == Slot::COUNT;
-    let follows_unknown_failed_node = |node: &Status| {
-        let primary = node.me.primary.and_then(|id| node.entry(id));
-        primary.is_some_and(|it| it.is_failing && !by_id.contains_key(&it.id))
-    };
-    let shard = |&(id, primary): &(NodeId, Member<'a>)| Shard {
-        primary,
-        members: heads.iter().filter(|it| it.0 == id).map(|it| it.1).collect(),
-        slots: primary.entry.slot_count(),
-        is_redundant: primary.entry.slots.is_empty() && is_covered,
-        is_orphaned: primary.is_lost || primary.live.is_some_and(follows_unknown_failed_node),
-    };
-    heads.iter().filter(|(head, member)| *head == member.entry.id).map(shard).collect()
+    let mut by_head: BTreeMap<NodeId, Vec<Member<'a>>> = BTreeMap::new();
+    let mut served = 0;
+    for member in members {
+        by_head.entry(head(member.entry, &by_id)).or_default().push(*member);
+        if member.live.is_some_and(Status::is_steady) {
+            served += member.entry.slot_count();
+        }
+    }
+    let is_covered = served == if is_forming(members) { 1 } else { Slot::COUNT };
+    let mut shards = Vec::new();
+    for &primary in members {
+        if let Some(members) = by_head.remove(&primary.entry.id) {
+            let slots = primary.entry.slot_count();
+            shards.push(Shard { primary, members, slots, is_redundant: slots == 0 && is_covered });
+        }
+    }
+    shards
+}
+
+/// The primary at the end of a node's chain of primaries, or the node itself if there is none.
+/// After a failover, a replica may still name the former primary.
+fn head(node: &Entry, by_id: &BTreeMap<NodeId, &Entry>) -> NodeId {
+    let chain = std::iter::successors(Some(node), |it| Some(*by_id.get(&it.primary?)?));
+    chain.take(by_id.len()).find(|it| !it.is_replica).unwrap_or(node).id
 }
 
 /// Removes and returns the shards that the cluster is to have: those that need the fewest changes.

@@ -7,16 +7,25 @@
 //! | `step` | the commands, and the state that the autopilot reports |
 //! | `poll` | the answers of one round, and the clusters among them |
 //! | `inventory` | sorts a cluster's nodes into shards, and into kept, surplus and lost ones |
-//! | `reconcile`, `moves`, `primaries` | the coordinator's next step |
-//! | `lost` | the steps of `autopilot-give-up-lost` |
-//! | `pilot` | one node's rounds: founding, joining, reconnecting, and the timers |
+//! | `reconcile` | the list of the coordinator's rules |
+//! | `cleanup`, `placement`, `primaries`, `moves` | the rules that yield steps |
+//! | `damage`, `readiness` | the rules that yield reasons to wait |
+//! | `founding` | the steps before there is a coordinator |
+//! | `lost`, `majority` | the steps of `autopilot-give-up-lost` |
+//! | `pilot` | one node's rounds: joining, reconnecting, and the timers |
 
+mod cleanup;
+mod damage;
+mod founding;
 mod inventory;
 mod lost;
+mod majority;
 mod moves;
 mod pilot;
+mod placement;
 mod poll;
 mod primaries;
+mod readiness;
 mod reconcile;
 mod status;
 mod step;

@@ -17,7 +17,7 @@ const BATCH_SLOTS: u64 = 256;
 const BATCH_BYTES: u64 = 32 << 20;
 
 pub(super) fn plan(inventory: &Inventory<'_>) -> Option<Plan> {
-    let is_draining = inventory.others.iter().any(|shard| shard.slots > 0);
+    let is_draining = inventory.others.iter().any(Shard::has_slots);
     let share = Slot::COUNT / inventory.targets.len().max(1);
     let is_off = |shard: &Shard<'_>| shard.slots.abs_diff(share) > (share * TOLERANCE / 100).max(1);
     if !is_draining && !inventory.targets.iter().any(is_off) {

@@ -2,11 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use super::founding::{self, CHECK_SEEDS, Intent};
 use super::inventory::Inventory;
+use super::lost::{self, Side};
+use super::majority::Majority;
 use super::poll::Poll;
 use super::status::{Entry, Status, Token};
 use super::step::{Order, Plan, State, Step, Verdict};
-use super::{lost, primaries, reconcile};
+use super::{damage, primaries, readiness, reconcile};
 use crate::base::{Millis, NodeId};
 
 /// The number of attempts at one step after which the autopilot asks for an operator.
@@ -14,6 +17,8 @@ const ATTEMPTS_MAX: u32 = 3;
 /// The number of node timeouts without a change after which the primaries are spread.
 const CALM_TIMEOUTS: u64 = 4;
 const PAUSED: &str = "run CONFIG SET autopilot-paused no to continue";
+const NO_COORDINATOR: &str = "this node has no coordinator, which is the primary of slot 0; if \
+    this lasts, check that the primary has autopilot-seeds, and run `redpoll cluster check`";
 const BANNED: &str = "this node was forgotten, and rejoins when cluster-blacklist-ttl has passed";
 
 #[derive(Clone, Copy, Debug)]
@@ -36,9 +41,9 @@ pub struct Decision {
 }
 
 /// The attempts at the latest step.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Attempts {
-    doing: String,
+    order: Order,
     count: u32,
     next_at: Millis,
     error: Option<String>,
@@ -46,10 +51,11 @@ struct Attempts {
     alarm: Option<Verdict>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Pilot {
-    /// The nodes of the previous poll, while this node is about to found the cluster.
-    founding: Option<Vec<NodeId>>,
+    founding: Intent,
+    /// When a poll last showed no majority of the primaries.
+    minority_at: Millis,
     dead_since: BTreeMap<NodeId, Millis>,
     blocked_since: Option<Millis>,
     /// Since when this coordinator has had nothing to do but spread the primaries.
@@ -70,10 +76,12 @@ impl Pilot {
 
     /// Decides one round of the node `me`. `now` is from a monotonic clock.
     pub fn decide(&mut self, now: Millis, me: NodeId, poll: &Poll, timeouts: Timeouts) -> Decision {
-        let founding = self.founding.take();
+        let intent = self.founding.take();
         let calm_since = self.calm_since.take().unwrap_or(now);
         let Some(me) = poll.get(me) else {
-            let reason = format!("this node is not among the seeds that answer{}", silence(poll));
+            let silence = poll.first_silence();
+            let reason =
+                format!("this node is not among the seeds that answer{silence}: {CHECK_SEEDS}");
             return Decision {
                 verdict: State::Waiting.because(reason),
                 order: None,
@@ -81,7 +89,7 @@ impl Pilot {
                 is_spare: false,
             };
         };
-        let dead = me.others.iter().filter(|it| it.is_failing && poll.get(it.id).is_none());
+        let dead = me.others.iter().filter(|entry| poll.is_dead(entry));
         let since = |it: &Entry| (it.id, self.dead_since.get(&it.id).copied().unwrap_or(now));
         self.dead_since = dead.map(since).collect();
         let clusters = poll.clusters();
@@ -103,21 +111,15 @@ impl Pilot {
                 repairs.clear();
                 State::Waiting.because(BANNED).into()
             }
-            [] => self.found(me, poll, poll.all().next().unwrap_or(me), founding),
-            [cluster] if has_lost_founding(me, cluster) => self.found(me, poll, me, founding),
+            [] => founding::found(me, poll, &intent, &mut self.founding),
             [cluster] if me.is_empty() => {
                 repairs.extend(cluster.iter().map(|it| Order::new(me, poll.meeting(it))));
-                let advice = "if this lasts, check the cluster bus ports";
-                let joining = State::Working.because(format!("joining the cluster; {advice}"));
-                // Repeat a `blocked` verdict of the cluster's nodes: this node cannot finish
-                // joining while all slot owners are down, because it learns of no slots.
-                let mut verdicts = cluster.iter().map(|it| &it.local.verdict);
-                verdicts.find(|it| it.state == State::Blocked).cloned().unwrap_or(joining).into()
+                joining(cluster).into()
             }
             _ => {
                 let inventory = self.inventory(now, me, poll, timeouts);
                 let is_alone = clusters.len() == 1;
-                let lost = lost::plan(&inventory, timeouts.node_timeout).filter(|_| is_alone);
+                let lost = self.replace_lost(now, &inventory, timeouts).filter(|_| is_alone);
                 match (lost, coordinator.filter(|_| is_alone)) {
                     (Some(lost), _) if lost.order.is_some() => lost,
                     (_, Some(it)) => return self.follow(me, it, repairs, is_spare),
@@ -178,7 +180,7 @@ impl Pilot {
         let theirs = &coordinator.local;
         let verdict = match theirs.verdict.state {
             State::Blocked => theirs.verdict.clone(),
-            _ if theirs.shape != me.local.shape => reconcile::other_shape(coordinator, me),
+            _ if theirs.shape != me.local.shape => readiness::other_shape(coordinator, me),
             State::Ok if !has_data && !is_spare => {
                 State::Working.because("this node does not have its shard's data yet")
             }
@@ -201,38 +203,22 @@ impl Pilot {
         due.filter_map(|it| Some(Order::new(poll.get(*it.0)?, Step::CopyFunctions))).collect()
     }
 
-    /// If this node is the `founder`, founds the cluster after two polls, between which it has
-    /// published its `is_founding` flag. Of two founders, at least one sees the other's flag or
-    /// slot.
-    fn found(
+    /// The plan of `autopilot-give-up-lost`.
+    fn replace_lost(
         &mut self,
-        me: &Status,
-        poll: &Poll,
-        founder: &Status,
-        before: Option<Vec<NodeId>>,
-    ) -> Plan {
-        let ids: Vec<_> = poll.all().map(|it| it.me.id).collect();
-        let found = ids.len();
-        let wanted = me.local.shape.unwrap_or_default().nodes();
-        if let Some(other) = poll.all().find(|it| it.local.shape != me.local.shape) {
-            return reconcile::other_shape(me, other).into();
+        now: Millis,
+        inventory: &Inventory<'_>,
+        timeouts: Timeouts,
+    ) -> Option<Plan> {
+        let majority = Majority::of(inventory);
+        if !majority.of_primaries {
+            self.minority_at = now;
         }
-        if found != wanted || !poll.silent.is_empty() {
-            let needs = format!("a new cluster needs exactly {wanted} seeds, and all must answer");
-            let counts = format!("{found} do and {} do not", poll.silent.len());
-            return State::Waiting
-                .because(format!("{needs}, but {counts}{}", silence(poll)))
-                .into();
-        }
-        let doing = "founding the cluster";
-        let has_rival = poll.all().any(|it| it.local.is_founding && it.me.id != me.me.id);
-        if founder.me.id == me.me.id && !has_rival {
-            self.founding = Some(ids);
-            if self.founding == before && me.local.is_founding {
-                return Plan::step(me, Step::Found, doing.to_owned());
-            }
-        }
-        State::Working.because(doing).into()
+        let could_elect_for = now.since(self.minority_at);
+        lost::plan(
+            inventory,
+            Side { majority, could_elect_for, node_timeout: timeouts.node_timeout },
+        )
     }
 
     /// The coordinator's plan, or the findings of a node that has no coordinator.
@@ -243,37 +229,36 @@ impl Pilot {
         calm_since: Millis,
         timeouts: Timeouts,
     ) -> Plan {
-        let me = inventory.me;
-        let is_named = me.coordinator().is_some()
-            && inventory.live().filter_map(Status::coordinator).all(|it| it.id == me.me.id);
-        match inventory.live().find(|it| it.local.is_paused) {
-            Some(node) => paused(node).into(),
-            None if is_named && me.has_lease && !me.lacks_quorum() => {
-                let plan = reconcile::plan(inventory);
-                if plan.verdict.state != State::Ok {
-                    return plan;
-                }
-                let calm = Millis(timeouts.node_timeout.0.saturating_mul(CALM_TIMEOUTS));
-                let spread = primaries::spread(inventory, calm, now.since(calm_since) >= calm);
-                self.calm_since =
-                    spread.as_ref().filter(|it| it.order.is_none()).map(|_| calm_since);
-                spread.unwrap_or(plan)
-            }
-            None => Plan::from(reconcile::damage(inventory).unwrap_or_else(|| {
-                State::Waiting.because(
-                    "this node has no coordinator, which is the primary of slot 0; if this lasts, \
-                     check that the primary has autopilot-seeds, and run `redpoll cluster check`",
-                )
-            })),
+        if let Some(node) = inventory.live().find(|node| node.local.is_paused) {
+            return paused(node).into();
         }
+        if !is_coordinator(inventory) {
+            // An election may restore the quorum, as after a restart.
+            let has_waited = now.since(self.blocked_since.unwrap_or(now)) >= timeouts.node_timeout;
+            return founding::forget_founder(inventory, timeouts.node_timeout)
+                .or(founding::restart_group(inventory).filter(|_| has_waited))
+                .or(damage::report(inventory))
+                .unwrap_or(State::Waiting.because(NO_COORDINATOR).into());
+        }
+        let plan = reconcile::plan(inventory);
+        if plan.verdict.state != State::Ok {
+            return plan;
+        }
+        let calm = Millis(timeouts.node_timeout.0.saturating_mul(CALM_TIMEOUTS));
+        let Some(spread) = primaries::spread(inventory, calm, now.since(calm_since) >= calm) else {
+            return plan;
+        };
+        self.calm_since = spread.order.is_none().then_some(calm_since);
+        spread
     }
 
     /// Withholds a repeated step until the token of the previous attempt has expired. Reports
     /// `blocked` after `ATTEMPTS_MAX` attempts.
     fn limit_attempts(&mut self, now: Millis, poll: &Poll, plan: &mut Plan) {
-        let Verdict { state, reason: doing } = plan.verdict.clone();
-        self.attempts
-            .take_if(|it| state == State::Ok || (plan.order.is_some() && it.doing != doing));
+        let state = plan.verdict.state;
+        if state == State::Ok {
+            self.attempts = None;
+        }
         let Some(order) = &plan.order else {
             let alarm = self.attempts.as_ref().and_then(|it| it.alarm.clone());
             if let Some(alarm) = alarm.filter(|_| state == State::Working) {
@@ -281,7 +266,9 @@ impl Pilot {
             }
             return;
         };
-        let first = Attempts { doing, count: 0, next_at: now, error: None, alarm: None };
+        self.attempts.take_if(|attempts| !order.repeats(&attempts.order));
+        let first =
+            Attempts { order: order.clone(), count: 0, next_at: now, error: None, alarm: None };
         let attempts = self.attempts.get_or_insert(first);
         if attempts.count >= ATTEMPTS_MAX {
             let source = poll.get(order.to).filter(|_| matches!(order.step, Step::Migrate { .. }));
@@ -289,7 +276,7 @@ impl Pilot {
                 attempts.error.as_deref().or(source.and_then(|it| it.migration_failure.as_deref()));
             plan.verdict = State::Blocked.because(format!(
                 "{} keeps failing ({}): remove the cause, which the nodes' logs show",
-                attempts.doing,
+                plan.verdict.reason,
                 error.unwrap_or("it has no effect")
             ));
             attempts.alarm = Some(plan.verdict.clone());
@@ -318,12 +305,23 @@ impl Pilot {
     }
 }
 
-/// Whether this node has announced its first slots, but lost them in a crash before it had saved
-/// them. It cannot join `cluster`, which has no other owner, and so must found it again.
-fn has_lost_founding(me: &Status, cluster: &[&Status]) -> bool {
-    let knows_other_owner =
-        |node: &Status| node.entries().any(|it| !it.slots.is_empty() && it.id != me.me.id);
-    me.is_empty() && cluster.iter().all(|node| !node.local.has_keys && !knows_other_owner(node))
+/// The verdict of an empty node that has found a cluster. It repeats a `blocked` verdict, because
+/// it learns of no slots while all their owners are down, and so cannot finish joining.
+fn joining(cluster: &[&Status]) -> Verdict {
+    match cluster.iter().find(|node| node.local.verdict.state == State::Blocked) {
+        Some(node) => node.local.verdict.clone(),
+        None => State::Working
+            .because("joining the cluster; if this lasts, check the cluster bus ports"),
+    }
+}
+
+/// Whether this node may coordinate: it may accept writes, and no live node names another owner of
+/// slot 0.
+fn is_coordinator(inventory: &Inventory<'_>) -> bool {
+    let me = inventory.me;
+    let is_named = me.coordinator().is_some()
+        && inventory.live().filter_map(Status::coordinator).all(|owner| owner.id == me.me.id);
+    is_named && me.has_lease && !me.lacks_quorum()
 }
 
 fn is_banned(me: &Status, poll: &Poll) -> bool {
@@ -332,11 +330,6 @@ fn is_banned(me: &Status, poll: &Poll) -> bool {
 
 fn paused(node: &Status) -> Verdict {
     State::Waiting.because(format!("the autopilot is paused on {}: {PAUSED}", node.me.name()))
-}
-
-fn silence(poll: &Poll) -> String {
-    let first = poll.silent.first().map_or(String::new(), |it| format!(" ({it})"));
-    format!("{first}: check autopilot-seeds and the running nodes")
 }
 
 /// MEET orders for the known nodes that have moved to another address or forgotten this node.

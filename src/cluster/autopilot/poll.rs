@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::status::Status;
+use super::status::{Entry, Status};
 use super::step::Step;
 use crate::base::NodeId;
 
@@ -36,6 +36,21 @@ impl Poll {
     /// The answers, in the order of the nodes' IDs.
     pub fn all(&self) -> impl ExactSizeIterator<Item = &Status> {
         self.answers.values()
+    }
+
+    /// Whether a node has answered, or an answering node reaches it on the bus.
+    pub(super) fn reaches(&self, id: NodeId) -> bool {
+        self.get(id).is_some() || self.all().any(|node| node.reaches(id))
+    }
+
+    /// Whether a node is *dead*: this entry marks it as failing, and no answering node reaches it.
+    pub(super) fn is_dead(&self, entry: &Entry) -> bool {
+        entry.is_failing && !self.reaches(entry.id)
+    }
+
+    /// The first address without an answer, in parentheses, for a verdict.
+    pub(super) fn first_silence(&self) -> String {
+        self.silent.first().map_or(String::new(), |silence| format!(" ({silence})"))
     }
 
     /// The step that sends a MEET to the address at which `node` answered.

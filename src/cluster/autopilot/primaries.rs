@@ -1,41 +1,35 @@
-//! The planned failovers: away from a primary that cannot write its files, and to spread the
-//! primaries over the zones.
+//! The planned failovers: away from a primary that is surplus or cannot write its files, and to
+//! spread the primaries over the zones.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::inventory::{Inventory, Shard};
 use super::status::Status;
-use super::step::{Plan, State, Step, Verdict};
+use super::step::{Plan, State, Step};
 use crate::base::Millis;
 
 /// Whether a planned failover to this replica can succeed, and leaves the shard writable.
 fn can_take_over(node: &&Status) -> bool {
-    node.local.link_problem.is_none()
-        && node.local.write_problem.is_none()
-        && !node.local.is_loading
-        && !node.refuses_failover
+    node.local.link_problem.is_none() && node.local.write_problem.is_none() && node.may_lead()
 }
 
 /// Replaces a primary that refuses writes because of its disk.
 pub(super) fn replace_unwritable(inventory: &Inventory<'_>) -> Option<Plan> {
-    inventory.shards().filter(|shard| shard.slots > 0).find_map(|shard| {
+    inventory.owners().find_map(|shard| {
         let problem = shard.primary.live?.local.write_problem.as_ref()?;
-        let replicas = shard.members.iter().filter(|it| it.entry.id != shard.primary.entry.id);
-        let able = replicas.filter_map(|it| Some((it.is_kept, it.live.filter(can_take_over)?)));
-        let (_, node) = able.max_by_key(|(is_kept, node)| (*is_kept, node.offset))?;
+        let able = shard.replicas().filter(can_take_over);
+        let node = able.max_by_key(|node| (inventory.is_kept(node.me.id), node.offset))?;
         let doing = format!("promoting {}, because {} {problem}", node.me.name(), shard.name());
         Some(Plan::step(node, Step::Failover, doing))
     })
 }
 
-/// Reports a node that cannot write its files.
-pub(super) fn unwritable(inventory: &Inventory<'_>) -> Option<Verdict> {
-    inventory.live().find_map(|node| {
-        let name = node.me.name();
-        let problem = node.local.write_problem.as_ref()?;
-        let remedy = "free space on its disk, or see its log";
-        Some(State::Blocked.because(format!("{name} {problem}; {remedy}")))
-    })
+/// Lets a kept replica take over from a target shard's surplus primary.
+pub(super) fn replace_surplus(inventory: &Inventory<'_>) -> Option<Plan> {
+    let shards = inventory.targets.iter().filter(|it| it.has_slots() && !it.primary.is_kept);
+    let node = shards.flat_map(Shard::kept_replicas).next()?;
+    let doing = format!("promoting {} in place of a surplus primary", node.me.name());
+    Some(Plan::step(node, Step::Failover, doing))
 }
 
 /// A failover that spreads the primaries more evenly over the zones. An election needs a majority

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::step::Verdict;
 use crate::base::{Millis, NodeId, Slot, SlotSet};
 use crate::cluster::frame::NodeFlags;
+use crate::cluster::jobs::Job;
 use crate::cluster::machine::Machine;
 use crate::cluster::migration::Stage;
 use crate::cluster::topology::Node;
@@ -54,10 +55,13 @@ pub struct Entry {
     /// The node is marked PFAIL or FAIL, or has no address.
     pub is_failing: bool,
     pub is_connected: bool,
+    /// Milliseconds since the node's last frame, if the reporting process has heard from it.
+    pub silent_for: Option<u64>,
 }
 
 impl Entry {
-    fn of(node: &Node) -> Entry {
+    fn of(node: &Node, now: Millis) -> Entry {
+        let silence = now.since(node.gossip.data_received);
         Entry {
             id: node.id,
             hostname: node.gossip.hostname.clone(),
@@ -71,6 +75,7 @@ impl Entry {
             slots: Vec::new(),
             is_failing: node.has(NodeFlags::FAILING | NodeFlags::NOADDR),
             is_connected: node.is_me() || node.gossip.outbound.is_some(),
+            silent_for: node.gossip.has_sent_heartbeat.then_some(silence.0),
         }
     }
 
@@ -83,6 +88,10 @@ impl Entry {
         }
     }
 
+    pub(super) fn has_slots(&self) -> bool {
+        !self.slots.is_empty()
+    }
+
     pub(super) fn slot_count(&self) -> usize {
         self.slots.iter().map(|&(first, last)| (first..=last).len()).sum()
     }
@@ -90,6 +99,13 @@ impl Entry {
     pub(super) fn each_slot(&self) -> impl Iterator<Item = Slot> {
         slots_in(&self.slots)
     }
+}
+
+/// Whether the target of a grant has not answered in time. A source without a lease does not time
+/// its grants out, so a failing target counts too.
+fn is_overdue(machine: &Machine, job: &Job) -> bool {
+    let is_failing = machine.table().get(job.target).is_some_and(|it| it.has(NodeFlags::FAILING));
+    job.stage == Stage::Unsettled || (job.stage == Stage::Granted && is_failing)
 }
 
 /// The first and last slot of each range.
@@ -196,6 +212,13 @@ pub struct Status {
     pub has_lease: bool,
     /// The node's replication offset.
     pub offset: u64,
+    /// This replica's data has come from a primary of its shard.
+    pub has_synced: bool,
+    /// For how many milliseconds this replica's data has been too old for an election.
+    pub too_old_for: u64,
+    /// The node is newer than release 0.3.0. It takes the steps `Reset` and `DropKeys`, takes
+    /// `GiveUp` as a replica, and reports [`Entry::silent_for`].
+    pub knows_resets: bool,
     /// The node has `cluster-replica-no-failover`.
     pub refuses_failover: bool,
     /// The node's `cluster_state` is `fail`.
@@ -223,18 +246,21 @@ impl Status {
         let unfinished = || jobs.iter().filter(|job| !job.stage.is_over());
         let is_migrating = unfinished().next().is_some();
         let mut status = Status {
-            me: Entry::of(table.me()),
-            others: others.map(Entry::of).collect(),
+            me: Entry::of(table.me(), now),
+            others: others.map(|node| Entry::of(node, now)).collect(),
             banned: machine.banned().collect(),
             token: Token::default(),
             has_lease: now < machine.lease(),
             offset: table.me().gossip.replication_offset,
+            has_synced: machine.has_synced(),
+            too_old_for: machine.data_too_old_for().0,
+            knows_resets: true,
             refuses_failover: table.me().has(NodeFlags::NOFAILOVER),
             is_down: !machine.is_ok(),
             is_in_manual_failover: machine.is_in_manual_failover(),
             membership: machine.shard_report().map(Membership::of),
             is_migrating,
-            awaits_target: is_migrating && unfinished().all(|job| job.stage == Stage::Unsettled),
+            awaits_target: is_migrating && unfinished().all(|job| is_overdue(machine, job)),
             migration_failure: failed.map(|job| job.message.clone()),
             has_open_slots: table.me().is_primary()
                 && !(table.open().migrating.is_empty()
@@ -301,18 +327,84 @@ impl Status {
 
     /// Whether this node is a primary with slots, or a replica of one.
     pub(super) fn is_in_shard_with_slots(&self) -> bool {
-        self.entry(self.me.primary.unwrap_or(self.me.id)).is_some_and(|it| !it.slots.is_empty())
+        self.shard_primary().is_some_and(Entry::has_slots)
+    }
+
+    /// This node if it is a primary, and otherwise its primary.
+    pub(super) fn shard_primary(&self) -> Option<&Entry> {
+        self.entry(self.me.primary.unwrap_or(self.me.id))
+    }
+
+    pub(super) fn knows(&self, id: NodeId) -> bool {
+        self.entry(id).is_some()
+    }
+
+    /// Whether this node has heard from another on the bus, and does not mark it as failing.
+    pub(super) fn reaches(&self, id: NodeId) -> bool {
+        let Some(entry) = self.entry(id) else { return false };
+        let has_heard =
+            if self.knows_resets { entry.silent_for.is_some() } else { entry.is_connected };
+        has_heard && !entry.is_failing
+    }
+
+    /// Whether this node's table has the role and the slots that `other` reports of itself.
+    pub(super) fn agrees_with(&self, other: &Status) -> bool {
+        let Some(entry) = self.entry(other.me.id) else { return false };
+        entry.primary == other.me.primary && entry.slots == other.me.slots
+    }
+
+    pub(super) fn may_have_keys(&self) -> bool {
+        self.local.has_keys || self.local.is_loading
+    }
+
+    /// Whether this replica may be promoted.
+    pub(super) fn may_lead(&self) -> bool {
+        !self.refuses_failover && !self.local.is_loading
+    }
+
+    /// Whether this node is the source or target of a migration. A replica only records one.
+    pub(super) fn runs_migration(&self) -> bool {
+        self.is_migrating && !self.me.is_replica
+    }
+
+    /// Whether this node can commit, and none of its slots is moving or disputed.
+    pub(super) fn is_steady(&self) -> bool {
+        self.has_lease && !self.lacks_quorum() && !self.moves_slots() && !self.has_open_slots
+    }
+
+    /// Whether a migration may yet change this node's slots. Without the guarantee, a grant to a
+    /// silent target does not count: the source takes it back once that target is forgotten.
+    pub(super) fn moves_slots(&self) -> bool {
+        self.runs_migration() && (!self.awaits_target || self.has_guarantee())
+    }
+
+    /// Whether the node has `min-replicas-to-ack`.
+    pub(super) fn has_guarantee(&self) -> bool {
+        self.membership.is_some()
+    }
+
+    pub(super) fn group(&self) -> Option<&str> {
+        self.membership.as_ref()?.group.as_deref()
+    }
+
+    pub(super) fn shard_problem(&self) -> Option<&str> {
+        self.membership.as_ref()?.problem.as_deref()
+    }
+
+    /// Whether this replica refuses its primary's log.
+    pub(super) fn has_foreign_primary(&self) -> bool {
+        matches!(self.membership, Some(Membership { has_foreign_primary: true, .. }))
     }
 
     /// Whether the node has no keys, and knows no owner of a slot.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        !self.local.has_keys && self.entries().all(|entry| entry.slots.is_empty())
+        !self.local.has_keys && !self.entries().any(Entry::has_slots)
     }
 
     /// Whether this node is a primary with slots whose durability guarantee is in force.
     pub(super) fn is_leader(&self) -> bool {
-        let is_in_force = self.membership.as_ref().is_some_and(|it| it.problem.is_none());
+        let is_in_force = self.has_guarantee() && self.shard_problem().is_none();
         is_in_force && self.has_lease && !self.me.slots.is_empty()
     }
 

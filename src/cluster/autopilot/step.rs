@@ -21,17 +21,23 @@ pub enum Step {
     Found,
     /// Take all slots except slot 0.
     TakeSlots,
-    /// Take the slots that this node had announced, but has lost in a crash.
+    /// Take these unowned slots. Only release 0.3.0 sends this step.
     RetakeSlots {
         slots: Vec<(u16, u16)>,
     },
     Replicate(NodeId),
     /// Leave the shard, to begin a new one.
     Leave,
+    /// Leave a shard without data, and do not wait for its release.
+    Reset,
+    /// Lead the founder's shard, which has served no key yet, without shard votes.
+    ForceLead,
     Forget(NodeId),
     Failover,
     /// Replace a lost primary without an election.
     TakeOver,
+    /// Delete this replica's keys, which are too old to be served.
+    DropKeys,
     /// Take the slots of a lost shard, without its keys.
     GiveUp {
         slots: Vec<(u16, u16)>,
@@ -50,7 +56,28 @@ impl Step {
     /// Whether a node takes the step only with `autopilot-give-up-lost`.
     #[must_use]
     pub fn may_lose_data(&self) -> bool {
-        matches!(self, Step::TakeOver | Step::GiveUp { .. })
+        matches!(self, Step::TakeOver | Step::DropKeys | Step::GiveUp { .. })
+    }
+
+    /// Whether a node is in the state that the step assumes.
+    fn suits(&self, node: &Status) -> bool {
+        let me = &node.me;
+        match self {
+            Step::Meet { .. } | Step::CopyFunctions => true,
+            Step::Found => node.is_empty(),
+            Step::TakeSlots | Step::RetakeSlots { .. } => me.has_slots() && node.has_lease,
+            Step::Replicate(primary) => !me.has_slots() && *primary != me.id,
+            Step::Leave | Step::Failover => me.is_replica,
+            Step::Reset => {
+                node.knows_resets && !me.has_slots() && (me.is_replica || !node.local.has_keys)
+            }
+            Step::ForceLead => me.slot_count() == 1 && !node.may_have_keys(),
+            Step::Forget(id) => *id != me.id && node.knows(*id),
+            Step::TakeOver => me.is_replica && node.may_lead(),
+            Step::DropKeys => me.is_replica && node.too_old_for > 0,
+            Step::GiveUp { slots } => !slots.is_empty() && !me.has_slots() && !node.may_have_keys(),
+            Step::Migrate { to, .. } => me.has_slots() && *to != me.id && !node.is_migrating,
+        }
     }
 
     /// The CLUSTER subcommand that performs the step.
@@ -68,6 +95,9 @@ impl Step {
             Step::RetakeSlots { slots } => Admin::AddSlots(slots_in(slots).collect()),
             Step::Replicate(primary) => Admin::Replicate(primary.to_string()),
             Step::Leave => Admin::ReplicateNoOne,
+            Step::ForceLead => Admin::GiveUpData,
+            Step::Reset => Admin::AbandonShard,
+            Step::DropKeys => Admin::DropOutdatedKeys,
             Step::Forget(node) => Admin::Forget(node.to_string()),
             Step::Failover => Admin::Failover(Failover::Ask),
             Step::TakeOver => Admin::Failover(Failover::Takeover),
@@ -94,6 +124,18 @@ pub struct Order {
 impl Order {
     pub(super) fn new(to: &Status, step: Step) -> Order {
         Order { to: to.me.id, token: to.token, step }
+    }
+
+    /// Whether this order is another attempt at `earlier`. A migration's size follows the nodes'
+    /// memory, so its target and first slot identify it.
+    pub(super) fn repeats(&self, earlier: &Order) -> bool {
+        let is_same_step = match (&self.step, &earlier.step) {
+            (Step::Migrate { to, slots, .. }, Step::Migrate { to: target, slots: before, .. }) => {
+                to == target && slots_in(slots).next() == slots_in(before).next()
+            }
+            (step, before) => step == before,
+        };
+        self.to == earlier.to && is_same_step
     }
 }
 
@@ -137,8 +179,10 @@ pub(super) struct Plan {
 }
 
 impl Plan {
-    /// `doing` describes the step. It must differ between steps, because it identifies a retry.
+    /// `doing` describes the step to the operator.
     pub fn step(on: &Status, step: Step, doing: String) -> Plan {
+        debug_assert!(step.suits(on), "{step:?} does not suit {on:?}");
+        debug_assert!(!step.may_lose_data() || on.local.gives_up_lost, "{step:?} needs a cache");
         Plan { verdict: State::Working.because(doing), order: Some(Order::new(on, step)) }
     }
 }

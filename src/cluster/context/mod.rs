@@ -4,10 +4,12 @@
 //! The state of a protocol is not here, but in its component. [`Standing`] has the few facts that
 //! a component publishes to those below it.
 
+mod dataset;
 mod epochs;
 mod saving;
 mod standing;
 
+use self::dataset::Dataset;
 pub use self::saving::Announce;
 use self::saving::PersistedState;
 use self::standing::Standing;
@@ -28,17 +30,6 @@ struct Pending {
     state: bool,
     /// Slots this node has lost in this step.
     lost: SlotSet,
-}
-
-/// This node's dataset, as the driver reports it.
-#[derive(Clone, Debug, Default)]
-pub struct Dataset {
-    pub is_loaded: bool,
-    /// It was not empty when it was loaded, and this node has not changed its shard since.
-    pub had_keys: bool,
-    /// On a replica: the time since it last received a byte from a primary of its shard. It is
-    /// [`Millis::MAX`] if the data did not come from one.
-    pub age: Millis,
 }
 
 /// The argument through which a component reads the local node and causes effects.

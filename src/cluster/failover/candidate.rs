@@ -292,19 +292,15 @@ fn primary_to_replace(cx: &Context, bridge: &Bridge, manual: &ManualFailover) ->
 }
 
 fn is_data_too_old(cx: &Context) -> bool {
-    let factor = u64::from(cx.settings.replica_validity_factor);
-    let timeout = cx.settings.node_timeout.0;
-    // The time needed to detect the failure does not count towards the age.
-    let age = cx.dataset.age.0.saturating_sub(timeout);
-    let limit = cx.settings.repl_ping_replica_period + Millis(timeout.saturating_mul(factor));
-    factor != 0 && age > limit.0 && !has_more_than_its_primary(cx)
+    cx.data_too_old_for() > Millis::ZERO && !has_more_than_its_primary(cx)
 }
 
 /// Whether the primary restarted without data while this replica has loaded or received some. The
-/// replica's data is then better than nothing, however old it is.
+/// replica's data is then better than nothing, however old it is, except in a cache.
 fn has_more_than_its_primary(cx: &Context) -> bool {
     let primary = cx.table.me().primary.and_then(|id| cx.table.get(id));
-    (cx.dataset.had_keys || cx.dataset.age < Millis::MAX)
+    !cx.settings.gives_up_lost
+        && (cx.dataset.had_keys || cx.dataset.has_synced())
         && primary.is_some_and(|primary| failure::has_announced_own_failure(cx, primary))
 }
 

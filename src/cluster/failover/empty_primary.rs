@@ -4,7 +4,8 @@
 //! So it serves neither keys nor replicas for a while, and broadcasts a FAIL message about itself,
 //! which Redis nodes also accept. Its replicas then start a normal failover election. The primary
 //! votes too, so that a majority exists even if it is the only primary. If no replica takes over in
-//! time, it serves its empty dataset.
+//! time, it serves its empty dataset. A cache does so once it knows that its replicas are empty
+//! too.
 //!
 //! A primary that is still loading does not serve either. If it has an eligible replica, it stays
 //! silent on the bus. A load that exceeds the node timeout thus triggers a failover, and a quick
@@ -42,7 +43,11 @@ pub enum TakeoverWait {
 impl TakeoverWait {
     /// The initial state, given the table loaded from `nodes.conf`.
     pub fn at_start(table: &NodeTable) -> TakeoverWait {
-        if has_eligible_replica(table) { TakeoverWait::Loading } else { TakeoverWait::Done }
+        if eligible_replicas(table).next().is_some() {
+            TakeoverWait::Loading
+        } else {
+            TakeoverWait::Done
+        }
     }
 
     pub fn rewind(&mut self, now: Millis) {
@@ -73,7 +78,7 @@ impl TakeoverWait {
     /// Periodically broadcasts this node's own FAIL, until the wait ends or no replica is eligible.
     pub fn tick(&mut self, cx: &mut Context, bus: &mut Bus) {
         let TakeoverWait::Requested { since, announced } = *self else { return };
-        if !has_eligible_replica(&cx.table) {
+        if eligible_replicas(&cx.table).all(|replica| is_empty_cache(cx, replica)) {
             info!("no replica is eligible for failover: serving without data");
             self.end(cx, bus);
         } else if cx.now.since(since) >= takeover_timeout(cx) {
@@ -101,10 +106,17 @@ impl TakeoverWait {
     }
 }
 
-/// Whether this node is a primary with slots and has a replica eligible for automatic failover.
-fn has_eligible_replica(table: &NodeTable) -> bool {
-    let is_out = |node: &Node| node.has(NodeFlags::FAIL | NodeFlags::NOFAILOVER);
-    table.me().is_voter() && table.replicas_of(table.my_id()).any(|node| !is_out(node))
+/// If this node is a primary with slots: its replicas that are eligible for automatic failover.
+fn eligible_replicas(table: &NodeTable) -> impl Iterator<Item = &Node> {
+    let replicas = table.replicas_of(table.my_id());
+    replicas.filter(|it| table.me().is_voter() && !it.has(NodeFlags::FAIL | NodeFlags::NOFAILOVER))
+}
+
+/// Whether a cache's replica has reported that it has no data. It has no files to load any from.
+fn is_empty_cache(cx: &Context, replica: &Node) -> bool {
+    cx.settings.gives_up_lost
+        && replica.gossip.has_sent_heartbeat
+        && replica.gossip.replication_offset == 0
 }
 
 fn takeover_timeout(cx: &Context) -> Millis {

@@ -25,6 +25,8 @@ pub struct Health {
     first: Option<Millis>,
     /// When this node last reached only a minority.
     minority_at: Option<Millis>,
+    /// The state has been ok since this process started.
+    has_served: bool,
 }
 
 impl Health {
@@ -37,6 +39,7 @@ impl Health {
     /// Recomputes the cluster state.
     pub fn update(&mut self, cx: &mut Context, lease: &Lease, wait: &TakeoverWait) {
         let state = self.judge_state(cx, lease, wait);
+        self.has_served |= state == State::Ok;
         if state != cx.state() {
             info!(%state, epoch = cx.current_epoch().0, "cluster state changed");
             cx.standing.set_state(state, KEY);
@@ -70,7 +73,7 @@ impl Health {
         if cx.settings.single_shard && size > 1 {
             return State::Down(Why::SeveralShards);
         }
-        if (cx.settings.require_full_coverage || cx.settings.single_shard) && !is_covered(cx) {
+        if needs_coverage(cx) && !is_covered(cx) {
             return State::Down(Why::Uncovered);
         }
         // A sole primary needs no delay: it can have been in a minority only while a replica.
@@ -81,9 +84,20 @@ impl Health {
         State::Ok
     }
 
+    /// A cache that has just started has no old values to serve, so its lease suffices.
     fn is_rejoining(&self, cx: &Context) -> bool {
-        self.minority_at.is_some_and(|at| cx.now.since(at) < cx.settings.rejoin_delay())
+        (self.has_served || !cx.settings.gives_up_lost)
+            && self.minority_at.is_some_and(|at| cx.now.since(at) < cx.settings.rejoin_delay())
     }
+}
+
+/// Whether no slot is served unless all are. That also holds while the autopilot's founder has only
+/// its first slot, so that the founder can be replaced without a loss.
+fn needs_coverage(cx: &Context) -> bool {
+    let is_forming = || cx.table.iter().map(|node| node.slot_count).sum::<usize>() == 1;
+    cx.settings.require_full_coverage
+        || cx.settings.single_shard
+        || (cx.settings.has_autopilot && is_forming())
 }
 
 fn is_covered(cx: &Context) -> bool {

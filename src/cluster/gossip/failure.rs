@@ -115,6 +115,9 @@ pub fn on_fail_message(cx: &mut Context, sender: NodeId, id: NodeId) {
     if node.is_me() || node.has(NodeFlags::FAIL) || node.is_handshake() {
         return;
     }
+    if sender == id && !may_have_successor(cx, node) {
+        return;
+    }
     if sender != id && is_healthy(cx, node) {
         debug!(node = %id, by = %sender, "ignoring FAIL message about a reachable node");
         return;
@@ -152,7 +155,8 @@ pub(super) fn clear_failure(cx: &mut Context, id: NodeId) {
     // If this node has not voted for a replica since the failure, it will not do so while it
     // answers the primary's pings, unless the primary has no data and asks to be replaced.
     let has_voted = node.failover.voted_at.is_some_and(|at| at >= node.gossip.failed_at);
-    let may_be_replaced = has_voted || has_announced_own_failure(cx, node);
+    let may_be_replaced =
+        has_voted || (has_announced_own_failure(cx, node) && may_have_successor(cx, node));
     if may_be_replaced && node.is_voter() && now.since(node.gossip.failed_at) <= timeout {
         return;
     }
@@ -188,4 +192,14 @@ fn is_healthy(cx: &Context, node: &Node) -> bool {
 pub fn has_announced_own_failure(cx: &Context, primary: &Node) -> bool {
     let timeout = cx.settings.twice_timeout();
     primary.gossip.own_fail_at.is_some_and(|at| cx.now.since(at) <= timeout)
+}
+
+/// Whether a replica may take over from a primary that has restarted without data. In a cache only
+/// one with data does, and without such a replica a FAIL flag would only prolong the outage. A
+/// candidate that this node has not heard from sends a FAIL message of its own.
+fn may_have_successor(cx: &Context, primary: &Node) -> bool {
+    let has_data = |node: &Node| {
+        node.gossip.replication_offset > 0 && (node.is_me() || node.gossip.outbound.is_some())
+    };
+    !cx.settings.gives_up_lost || cx.table.replicas_of(primary.id).any(has_data)
 }

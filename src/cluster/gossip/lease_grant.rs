@@ -28,10 +28,11 @@ pub(super) fn grants_lease_to(cx: &Context, node: &Node) -> bool {
 }
 
 /// The gossip entry that denies a lease to an unknown sender whose slots have a newer owner. That
-/// sender is a primary that the cluster has replaced and then forgotten.
+/// sender is a primary that the cluster has replaced and then forgotten. In a cache, any other
+/// owner counts: it may have taken the slots without knowing the sender's epoch.
 pub(super) fn denial_for_unknown_node(cx: &Context, header: &Header) -> Option<GossipEntry> {
     let is_successor = |node: &Node| {
-        node.config_epoch > header.config_epoch
+        (node.config_epoch > header.config_epoch || cx.settings.gives_up_lost)
             && !node.slots.intersection(&header.slots).is_empty()
     };
     let is_unknown_primary = header.primary.is_none() && cx.table.get(header.sender).is_none();

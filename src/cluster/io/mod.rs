@@ -116,7 +116,7 @@ pub enum OldData {
     SameShard,
     /// It is of another shard. The node serves it until the full sync replaces it.
     OtherShard,
-    /// Its keys may have been given up, so the node deletes them at once.
+    /// Its keys are outdated or may have been given up, so the node deletes them at once.
     Obsolete,
 }
 

@@ -3,7 +3,7 @@
 use tracing::{info, warn};
 
 use super::Machine;
-use crate::base::{Millis, NodeId, ReplId};
+use crate::base::{Millis, NodeId, ReplId, SlotSet};
 use crate::cluster::admin::{Admin, AdminContext, Failover, membership, slots};
 use crate::cluster::error::AdminError;
 use crate::cluster::failover::{Observation, handover};
@@ -88,7 +88,9 @@ impl Machine {
             Admin::ReplicateNoOne => self.replicate_no_one()?,
             Admin::Failover(kind) => self.fail_over(*kind)?,
             Admin::GiveUpData => membership::give_up_data(cx)?,
-            Admin::TakeLostSlots(slots) => slots::take_lost_slots(cx, slots, caller)?,
+            Admin::TakeLostSlots(slots) => self.take_lost_slots(slots, caller)?,
+            Admin::AbandonShard => self.abandon_shard(caller)?,
+            Admin::DropOutdatedKeys => self.drop_outdated_keys(),
             Admin::Reset { hard } => self.reset(*hard, caller)?,
             Admin::SaveConfig => cx.save_durably(),
         }
@@ -135,6 +137,31 @@ impl Machine {
             self.leave_for_own_shard();
             self.cx.save_durably();
         }
+        Ok(())
+    }
+
+    fn take_lost_slots(
+        &mut self,
+        lost: &SlotSet,
+        caller: AdminContext<'_>,
+    ) -> Result<(), AdminError> {
+        let was_replica = self.cx.table.me().is_replica();
+        slots::take_lost_slots(&mut self.cx, lost, caller)?;
+        if was_replica {
+            self.stop_replicating();
+        }
+        Ok(())
+    }
+
+    /// Begins a new shard at once. Unlike CLUSTER RESET, the node keeps its table. To its group it
+    /// looks like a member that has lost its data, and its votes there still bind it.
+    fn abandon_shard(&mut self, caller: AdminContext<'_>) -> Result<(), AdminError> {
+        let me = self.cx.table.me();
+        if me.is_primary() && (me.slot_count > 0 || !caller.keys.is_empty()) {
+            return Err(AdminError::CannotAbandonShard);
+        }
+        self.leave_for_own_shard();
+        self.cx.save_durably();
         Ok(())
     }
 

@@ -246,8 +246,11 @@ impl Machine {
     /// CLUSTER SLOTS, so a replica that has dropped its data tells them at once.
     fn record_replication(&mut self, offset: u64, data_age: Millis) {
         let before = self.cx.table.me().gossip.replication_offset;
+        self.cx.dataset.record(self.cx.now, offset, data_age, self.cx.settings.node_timeout);
+        // In a cache, 0 tells a restarted primary that this replica is empty. But a full sync from
+        // an idle primary can end at that offset.
+        let offset = offset.max((self.cx.settings.gives_up_lost && self.has_synced()).into());
         send::set_own_offset(&mut self.cx, offset);
-        self.cx.dataset.age = data_age;
         if offset == 0 && before > 0 && self.cx.table.me().is_replica() {
             self.bus.send_pongs(&mut self.cx, |_| true);
         }

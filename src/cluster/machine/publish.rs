@@ -161,6 +161,18 @@ impl Machine {
         self.manual.is_running()
     }
 
+    /// Whether this node is a replica whose data has come from a primary of its shard.
+    #[must_use]
+    pub fn has_synced(&self) -> bool {
+        self.cx.table.me().is_replica() && self.cx.dataset.has_synced()
+    }
+
+    /// For how long this replica's data has been too old for an election.
+    #[must_use]
+    pub fn data_too_old_for(&self) -> Millis {
+        self.cx.data_too_old_for()
+    }
+
     /// The time until which this node may accept writes, on the clock passed to [`Machine::step`].
     #[must_use]
     pub fn lease(&self) -> Millis {

@@ -40,7 +40,13 @@ impl Machine {
             }
             (_, Body::ShardMessage(message)) => self.receive_shard_message(link, sender, message),
             (None, _) => {} // all other frames from an unknown node are ignored
-            (Some(sender), Body::Fail(node)) => failure::on_fail_message(cx, sender, node),
+            (Some(sender), Body::Fail(node)) => {
+                failure::on_fail_message(cx, sender, node);
+                if sender == node && cx.table.me().primary == Some(node) {
+                    // The primary has restarted empty, and waits while this replica has data.
+                    self.drop_outdated_keys();
+                }
+            }
             (Some(_), Body::Publish(message)) => cx.emit(Action::Deliver { message, shard: false }),
             (Some(_), Body::PublishShard(message)) => {
                 cx.emit(Action::Deliver { message, shard: true })

@@ -57,6 +57,14 @@ impl Machine {
         }
     }
 
+    /// Deletes the keys of a cache's replica, if they are too old for an election.
+    pub(super) fn drop_outdated_keys(&mut self) {
+        let is_outdated = self.cx.settings.gives_up_lost && self.cx.data_too_old_for().0 > 0;
+        if let Some(primary) = self.cx.table.me().primary.filter(|_| is_outdated) {
+            self.cx.replicate_from(primary, OldData::Obsolete);
+        }
+    }
+
     /// Promotes this replica to primary, with its old primary's slots.
     pub(super) fn promote(&mut self) {
         let Some(old) = self.cx.table.me().primary else { return };
@@ -130,9 +138,9 @@ impl Machine {
         self.switch_primary(target);
     }
 
-    /// Makes this replica the empty primary of a new shard.
+    /// Makes this replica, or this primary without slots or keys, the empty primary of a new shard.
     pub(super) fn leave_for_own_shard(&mut self) {
-        info!("reconfiguring this replica as an empty primary");
+        info!("reconfiguring this node as an empty primary");
         // Take a new config epoch: a replica does not save its own, so it is 0 after a restart,
         // while the peers remember the old value.
         if self.cx.table.me().config_epoch == ConfigEpoch(0) {
@@ -140,8 +148,11 @@ impl Machine {
         }
         self.leave_any_group();
         self.cx.table.set_shard_id(self.cx.my_id(), ReplId::random(&mut self.cx.rng));
-        self.stop_replicating();
-        self.cx.emit(Action::DropAllKeys);
+        if self.cx.table.me().is_replica() {
+            self.stop_replicating();
+            self.cx.emit(Action::DropAllKeys);
+        }
+        self.bridge.cancel_move();
         self.cx.table.stop_attracting_replicas();
         self.manual.end(&mut self.cx);
         self.wait.end(&mut self.cx, &mut self.bus);

@@ -84,11 +84,11 @@ pub(super) fn tick(parts: &mut Parts<'_>) {
     }
 }
 
-/// Whether a job still copies keys from or to a failed node, whose shard the autopilot may give up
+/// Whether a job still copies keys from or to a failing node, whose shard the autopilot may give up
 /// only after the job has ended.
 fn delays_giving_up(parts: &mut Parts<'_>, id: JobId) -> bool {
     let Parts { cx, jobs, .. } = parts;
-    let has_failed = |id| cx.table.get(id).is_some_and(|node| node.has(NodeFlags::FAIL));
+    let has_failed = |id| cx.table.get(id).is_some_and(|node| node.has(NodeFlags::FAILING));
     let is_stuck = |job: &mut Job| {
         !job.stage.is_granted() && [job.source, job.target].into_iter().any(has_failed)
     };

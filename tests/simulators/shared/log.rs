@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use protocols::base::{GroupId, Rng};
+use protocols::shard::slots::SlotEntry;
 use protocols::shard::{Log, MembershipEntry};
 
 use super::history::{Key, Value};
@@ -59,7 +60,7 @@ pub struct Record {
 #[derive(Clone, Copy, Debug)]
 pub struct RecordId {
     lineage: u64,
-    group: Option<GroupId>,
+    new_shard: Option<GroupId>,
     index: usize,
     serial: u64,
 }
@@ -68,14 +69,14 @@ pub struct RecordId {
 pub struct Dataset {
     records: Vec<Rc<Record>>,
     pub keys: BTreeMap<Key, Value>,
-    /// The latest group that a record names.
-    group: Option<GroupId>,
+    /// The latest group that began without slots, and so owes nothing to the records before it.
+    new_shard: Option<GroupId>,
     rng: Rng,
 }
 
 impl Dataset {
     pub fn new(rng: Rng) -> Dataset {
-        Dataset { records: Vec::new(), keys: BTreeMap::new(), group: None, rng }
+        Dataset { records: Vec::new(), keys: BTreeMap::new(), new_shard: None, rng }
     }
 
     /// Appends an entry, and returns the offset just after it.
@@ -87,7 +88,13 @@ impl Dataset {
 
     pub fn apply(&mut self, record: Rc<Record>) {
         match record.entry {
-            Entry::Membership(MembershipEntry { group: Some(it), .. }) => self.group = Some(it.id),
+            Entry::Record(ref text) => {
+                if let Ok(SlotEntry::State(state)) = text.parse()
+                    && state.owned.is_empty()
+                {
+                    self.new_shard = Some(state.group);
+                }
+            }
             Entry::Write(key, Some(value)) => drop(self.keys.insert(key, value)),
             Entry::Write(key, None) => drop(self.keys.remove(&key)),
             _ => {}
@@ -120,14 +127,14 @@ impl Dataset {
     pub fn last_record(&self) -> Option<RecordId> {
         let lineage = self.lineage()?;
         let serial = self.records.last()?.serial;
-        Some(RecordId { lineage, group: self.group, index: self.records.len() - 1, serial })
+        Some(RecordId { lineage, new_shard: self.new_shard, index: self.records.len() - 1, serial })
     }
 
     /// Whether this log is of the record's shard, but does not contain the record. A node that
-    /// crashes as it leaves a shard may begin another one on its old log, in another group.
+    /// crashes as it leaves a shard may begin another one on its old log.
     pub fn lacks(&self, id: RecordId) -> bool {
         self.lineage() == Some(id.lineage)
-            && self.group.zip(id.group).is_none_or(|(mine, theirs)| mine == theirs)
+            && self.new_shard == id.new_shard
             && self.records.get(id.index).is_none_or(|record| record.serial != id.serial)
     }
 

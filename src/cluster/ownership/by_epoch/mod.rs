@@ -99,6 +99,9 @@ impl ByEpoch {
             losers.extend(owner_id);
             moved.insert(slot);
         }
+        if cx.settings.gives_up_lost && moved == *claims {
+            record_give_up(cx, subject, &losers);
+        }
         record_failovers(cx, subject, losers);
         if !moved.is_empty() {
             log_new_owner(subject, epoch, &moved);
@@ -251,6 +254,16 @@ fn record_failovers(cx: &mut Context, winner: NodeId, mut losers: BTreeSet<NodeI
     for loser in losers {
         open_slots::redirect_moves(cx, loser, winner);
         lease_grant::transfer_lease_grant(cx, loser, winner);
+    }
+}
+
+/// Handles the first claim of a cache's primary. If it has displaced another primary, that one may
+/// not know yet, so `heir` gets no lease before the other's has ended.
+fn record_give_up(cx: &mut Context, heir: NodeId, losers: &BTreeSet<NodeId>) {
+    for &loser in losers {
+        if !cx.table.get(loser).is_some_and(Node::is_voter) {
+            lease_grant::transfer_lease_grant(cx, loser, heir);
+        }
     }
 }
 

@@ -140,10 +140,10 @@ impl PrimaryLink {
         Ok(())
     }
 
-    /// Deletes the keys of this replica's former shard, which may have been given up.
+    /// Deletes this replica's keys, which are outdated or may have been given up.
     pub(in crate::server::replication) fn drop_obsolete_data(&self) {
         if !async_load::is_empty(&self.server) {
-            tracing::warn!("deleting the keys of this node's former shard");
+            tracing::warn!("deleting keys that are outdated, or of this node's former shard");
             let _replacing = self.server.replacing.lock();
             self.drop_dataset(true);
         }

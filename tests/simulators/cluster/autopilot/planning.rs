@@ -337,3 +337,35 @@ fn owners_that_need_each_other_as_replicas_are_blocked() {
     }
     assert_eq!(decide(&nodes), (State::Blocked, None));
 }
+
+#[test]
+fn a_retry_is_recognized_although_its_description_and_size_change() {
+    let mut nodes = owners(2, &[16000, 384]);
+    let mut pilot = Pilot::default();
+    for number in 0..4 {
+        nodes[1].me.hostname = format!("renamed-{number}");
+        nodes[0].local.used_memory = (number + 1) << 28;
+        let state = round(&mut pilot, 10_000 * number, &nodes).0;
+        assert_eq!(state, if number < 3 { State::Working } else { State::Blocked }, "{number}");
+    }
+}
+
+#[test]
+fn a_replica_of_release_0_3_0_gets_only_steps_that_it_knows() {
+    for knows_resets in [false, true] {
+        let step = |counts: &[u16], shards| {
+            let mut nodes = owners(shards, counts);
+            nodes.iter_mut().for_each(|it| it.local.gives_up_lost = true);
+            nodes[2].me.is_failing = true;
+            nodes[3].me.primary = Some(nodes[2].me.id);
+            nodes[3].me.is_replica = true;
+            nodes[3].knows_resets = knows_resets;
+            let mut pilot = Pilot::default();
+            let first = round(&mut pilot, 1, &nodes).1;
+            first.or(round(&mut pilot, 2000, &nodes).1).expect("a step").step
+        };
+        let steps = [step(&[8192, 8192, 0, 0], 2), step(&[8192, 8191, 1, 0], 3)];
+        let new = [Step::Reset, Step::GiveUp { slots: vec![(16383, 16383)] }];
+        assert_eq!(steps, if knows_resets { new } else { [Step::Leave, Step::Leave] });
+    }
+}

@@ -4,6 +4,7 @@ use protocols::base::Millis;
 use protocols::cluster::autopilot::{Shape, State, Status, Step};
 use protocols::shard::Log;
 
+use super::script;
 use crate::cluster::boundaries::violation;
 use crate::cluster::world::fleet::{Fleet, Setup};
 use crate::shared::Deployment;
@@ -125,7 +126,6 @@ fn a_cache_that_stays_without_a_shard_is_found() {
 fn a_step_that_gives_up_reachable_keys_is_found() {
     finds_with("gives up keys that", 0, Persistence::None, |fleet, _, _| {
         let node = fleet.add();
-        fleet.run(Millis(11_000));
         drop(fleet.take_step(node, &Step::GiveUp { slots: vec![(0, 16383)] }));
     });
 }
@@ -155,5 +155,51 @@ fn a_primary_that_stays_with_a_full_disk_is_found() {
     finds("a full disk stays", 1, |fleet, primary, replicas| {
         replicas.iter().for_each(|node| fleet.set_disk_full(*node, true));
         fleet.check_full_disk(primary);
+    });
+}
+
+#[test]
+fn a_reset_of_a_needed_member_is_found() {
+    finds("a shard with slots needs it", 1, |fleet, _, replicas| {
+        drop(fleet.take_step(replicas[0], &Step::Reset));
+    });
+}
+
+#[test]
+fn a_leader_that_drops_a_wrongly_forgotten_member_is_found() {
+    finds("drops the connected member", 1, |fleet, primary, replicas| {
+        fleet.expect_to_stay_member(replicas[0]);
+        let forget = Step::Forget(fleet.world.id(replicas[0])).command().expect("a valid step");
+        drop(fleet.world.admin(primary, &forget));
+        fleet.run(Millis(3000));
+    });
+}
+
+#[test]
+fn primaries_that_stay_in_one_zone_are_found() {
+    let mut fleet = script::formed(script::CACHE, 3, 1);
+    let (primary, replica) = script::pair(&fleet, 0);
+    // The former primary refuses the failover that would spread the primaries again.
+    fleet.world.restart_with(primary, |settings| settings.replica_no_failover = true);
+    script::within(&mut fleet, 5000, "a failover", |it| it.owners().contains(&replica));
+    let report = violation(|| assert!(fleet.settle()));
+    assert!(report.contains("not spread over the zones"), "{report}");
+}
+
+#[test]
+fn a_loss_confirms_only_the_reason_that_names_it() {
+    let mut fleet = script::formed(script::PERSISTENT, 3, 0);
+    fleet.remove(1);
+    assert!(!fleet.settle());
+    let reason = fleet.reason(0);
+    assert_eq!(fleet.confirm(reason), Some("all copies lost"));
+    assert_eq!(fleet.confirm(&reason.replace("node-1", "node-2")), None);
+    assert_eq!(fleet.confirm("assigning the slots keeps failing"), None);
+}
+
+#[test]
+fn a_forced_leader_of_a_shard_with_data_is_found() {
+    finds("leads without votes", 1, |fleet, primary, _| {
+        drop(fleet.take_step(primary, &Step::ForceLead));
     });
 }

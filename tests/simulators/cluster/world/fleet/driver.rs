@@ -8,6 +8,7 @@ use protocols::cluster::admin::Failover;
 use protocols::cluster::autopilot::{Order, Pilot, Poll, Shape, State, Step, Timeouts, Verdict};
 
 use super::Fleet;
+use super::checkers::Polled;
 use crate::cluster::world::NODE_TIMEOUT;
 use crate::shared::aim::variant;
 use crate::shared::{Deployment, up_to};
@@ -19,15 +20,15 @@ const STATUS_LIMIT: Millis = Millis(2000);
 const STEP_LIMIT: Millis = Millis(10_000);
 const OUTDATED: &str = "outdated token";
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Driver {
     pub pilot: Pilot,
     incarnation: u64,
     pub started: Millis,
     verdict: Option<(Shape, Verdict)>,
     addresses: BTreeMap<NodeId, String>,
-    /// For the checkers: the lineage of each node's log when it answered the latest poll.
-    lineages: BTreeMap<NodeId, Option<u64>>,
+    /// For the checkers: the nodes that have answered the latest poll.
+    polled: Vec<Polled>,
     /// The view's version and the shape at the start of the round.
     basis: (u64, Shape),
     phase: Phase,
@@ -36,7 +37,7 @@ pub(super) struct Driver {
     pub rounds: u64,
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 enum Phase {
     #[default]
     Starting,
@@ -56,6 +57,7 @@ enum Phase {
 }
 
 /// A poll in progress. Each node answers at a time of its own.
+#[derive(Clone)]
 struct Asking {
     poll: Poll,
     open: Vec<(Millis, String)>,
@@ -64,13 +66,13 @@ struct Asking {
 }
 
 /// A command on its way. It may outlive its sender, and reach a node other than the intended one.
+#[derive(Clone)]
 pub(super) struct Command {
     number: u64,
     from: usize,
     ip: String,
     order: Order,
-    /// [`Driver::lineages`] of the nodes other than the receiver.
-    polled: Vec<Option<u64>>,
+    polled: Vec<Polled>,
     sent_at: Millis,
     due: Millis,
     /// The node that has accepted the command, and replies once its shard lets it leave.
@@ -156,7 +158,7 @@ impl Fleet {
 
     fn ask(&mut self, node: usize, all: BTreeSet<String>, is_full: bool) -> Asking {
         self.hosts[node].driver.addresses.clear();
-        self.hosts[node].driver.lineages.clear();
+        self.hosts[node].driver.polled.clear();
         let now = self.world.now;
         let is_late = self.hazards.late_status;
         let open = all.into_iter().map(|ip| (now + self.latency(is_late, Millis(2400)), ip));
@@ -190,10 +192,11 @@ impl Fleet {
             match self.listener(ip).filter(|_| now < asking.until) {
                 Some(to) if now < *due || !self.answers(node, to) => return true,
                 Some(to) => {
+                    let truth = self.observe(to);
                     let driver = &mut self.hosts[node].driver;
                     let id = self.world.id(to);
                     driver.addresses.insert(id, ip.clone());
-                    driver.lineages.insert(id, self.world.stored(to).data.lineage());
+                    driver.polled.push(truth);
                     asking.poll.add(ip, self.status(to));
                 }
                 None => asking.poll.silent.push(ip.clone()),
@@ -252,12 +255,16 @@ impl Fleet {
             self.world.pause(from, delay);
         }
         self.sent += 1;
+        let kind = variant(&order.step);
+        self.world.record(from, format_args!("ordered {kind}"));
+        if let Some(to) = self.world.find(order.to).filter(|to| *to != from) {
+            self.world.record(to, format_args!("awaits {kind}"));
+        }
         let ip = self.hosts[from].driver.addresses[&order.to].clone();
         let now = self.world.now;
         let number = self.sent;
         let due = now + delay;
-        let others = self.hosts[from].driver.lineages.iter().filter(|it| *it.0 != order.to);
-        let polled = others.map(|it| *it.1).collect();
+        let polled = self.hosts[from].driver.polled.clone();
         self.commands.push(Command {
             number,
             from,
@@ -298,7 +305,10 @@ impl Fleet {
         self.answers(from, to).then_some(())?;
         let reply = self.serve(command, to);
         match &reply {
-            Ok(()) => self.world.reach(from, &format!("autopilot: {}", variant(step))),
+            Ok(()) => {
+                self.world.record(to, format_args!("took {}", variant(step)));
+                self.world.reach(from, &format!("autopilot: {}", variant(step)));
+            }
             Err(error) => {
                 self.world.note(format!("pilot {from}: node {to} refuses {step:?}: {error}"));
                 self.count(if error == OUTDATED { OUTDATED } else { "refused step" });
@@ -344,14 +354,15 @@ impl Fleet {
 
     /// Runs a step on a node, under the checkers.
     pub fn take_step(&mut self, node: usize, step: &Step) -> Result<(), String> {
-        self.take_planned_step(node, step, &[])
+        let polled = Vec::from_iter(self.world.running().into_iter().map(|it| self.observe(it)));
+        self.take_planned_step(node, step, &polled)
     }
 
     fn take_planned_step(
         &mut self,
         node: usize,
         step: &Step,
-        polled: &[Option<u64>],
+        polled: &[Polled],
     ) -> Result<(), String> {
         self.check_step(node, step, polled);
         let reply = self.world.submit(node, &step.command().expect("a valid step"));

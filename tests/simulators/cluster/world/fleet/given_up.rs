@@ -8,6 +8,7 @@ use crate::shared::Deployment;
 use crate::shared::history::{Key, Value};
 
 /// The keys of a lost shard.
+#[derive(Clone)]
 pub(super) struct GivenUp {
     heir: usize,
     keys: Vec<Key>,
@@ -41,7 +42,7 @@ impl Fleet {
         let nodes = || 0..self.world.nodes.len();
         let lineage = |node: usize| self.world.stored(node).data.lineage();
         // An heir that is demoted before it serves has passed no point after which keys are old.
-        all.retain(|it| it.values.is_some() || self.world.stored(it.heir).upstream.is_none());
+        all.retain(|it| it.values.is_some() || self.world.nodes[it.heir].following.is_none());
         for GivenUp { heir, keys, values } in &mut all {
             let pairs = || nodes().flat_map(|node| keys.iter().map(move |key| (node, *key)));
             let is_migrating = || self.world.is_up(*heir) && self.status(*heir).is_migrating;

@@ -1,8 +1,11 @@
 //! A fleet: nodes that run the autopilot, their seeds, and the supervisor of their processes.
 
+mod causes;
 mod checkers;
 mod driver;
 mod given_up;
+mod mishap;
+mod progress;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,6 +16,7 @@ use protocols::cluster::autopilot::{Local, Shape, State, Status};
 use self::checkers::Departure;
 use self::driver::{Command, Driver};
 use self::given_up::GivenUp;
+pub use self::mishap::Mishap;
 use super::{Event, World};
 use crate::shared::files::Persistence;
 use crate::shared::{Deployment, POLL, pick};
@@ -48,6 +52,7 @@ pub struct Hazards {
     pub deposes_senders: bool,
 }
 
+#[derive(Clone)]
 struct Host {
     /// The number in its host name.
     name: usize,
@@ -57,6 +62,7 @@ struct Host {
     is_disk_full: bool,
 }
 
+#[derive(Clone)]
 pub struct Fleet {
     pub world: World,
     pub setup: Setup,
@@ -65,8 +71,8 @@ pub struct Fleet {
     pub shape: Shape,
     /// The fewest nodes per shard that any node has wanted since the cluster last had its shape.
     smallest_shard: usize,
-    /// When the faults last ended.
-    healed_at: Millis,
+    /// When the present cluster was founded.
+    founded_at: Millis,
     given_up: Vec<GivenUp>,
     /// The live members that a deposed primary has forgotten, and when.
     wrongly_forgotten: Vec<(usize, Millis)>,
@@ -92,6 +98,7 @@ impl Fleet {
         world.settings.has_autopilot = true;
         world.settings.gives_up_lost = setup.is_cache();
         world.settings.replica_validity_factor = if setup.is_cache() { 10 } else { 0 };
+        world.settings.repl_ping_replica_period = Millis(1000);
         world.settings.require_full_coverage = false;
         world.settings.blacklist_ttl = Millis::from_secs(5);
         world.plane.has_operator = false;
@@ -102,7 +109,7 @@ impl Fleet {
             hazards: Hazards::default(),
             shape,
             smallest_shard: shape.shard_size(),
-            healed_at: Millis::ZERO,
+            founded_at: Millis::ZERO,
             given_up: Vec::new(),
             wrongly_forgotten: Vec::new(),
             hosts: Vec::new(),
@@ -119,14 +126,24 @@ impl Fleet {
         let end = self.world.now + span;
         while self.world.now < end {
             self.world.run(POLL);
-            for node in 0..self.hosts.len() {
-                self.check_departure(node);
-                self.drive(node);
-            }
-            self.deliver_commands();
-            self.check_given_up_keys();
-            self.check_wrongly_forgotten();
+            self.poll();
         }
+    }
+
+    /// Advances the autopilots and their commands, and runs the periodic checks.
+    pub fn poll(&mut self) {
+        for node in 0..self.hosts.len() {
+            self.check_departure(node);
+            self.drive(node);
+        }
+        self.deliver_commands();
+        self.check_given_up_keys();
+        self.check_wrongly_forgotten();
+    }
+
+    /// The node that last made a decision as coordinator.
+    pub fn last_coordinator(&self) -> Option<usize> {
+        self.coordinator.map(|(node, _)| node)
     }
 
     pub fn count(&mut self, event: &str) {

@@ -1,0 +1,154 @@
+//! The rules that choose each replica's shard.
+
+use std::cmp::Reverse;
+
+use super::inventory::{Inventory, Shard};
+use super::readiness::learning;
+use super::status::Status;
+use super::step::{Plan, State, Step};
+
+/// Gives a free node to a target shard that lacks one. A replacement joins its namesake's shard.
+pub(super) fn add_replica(inventory: &Inventory<'_>) -> Option<Plan> {
+    let free = free_nodes(inventory);
+    let due: Vec<_> = inventory.incomplete().filter(|shard| is_due(inventory, shard)).collect();
+    for shard in &due {
+        for node in &free {
+            if shard.has_slots() && shard.has_displaced_namesake(&node.me) {
+                return Some(replicate(node, shard));
+            }
+        }
+    }
+    let shard = due.into_iter().min_by_key(|shard| shard_rank(inventory, shard, &free))?;
+    let node = free.iter().min_by_key(|node| zone_rank(inventory, shard, &free, &node.me.zone))?;
+    Some(replicate(node, shard))
+}
+
+/// Whether a shard may get a replica now. New shards wait for all nodes, because the choice of
+/// zones depends on them.
+fn is_due(inventory: &Inventory<'_>, shard: &Shard<'_>) -> bool {
+    let is_new = !shard.has_slots() || inventory.is_forming();
+    shard.primary.live.is_some() && (!is_new || inventory.missing() == 0)
+}
+
+/// Shards with slots go first, the smallest before the others. Nodes arrive one by one, so the next
+/// criterion is that the shard lacks a free node's zone. Later nodes are likely to come from the
+/// smallest zones, so on a tie a shard that has those zones goes first.
+fn shard_rank(
+    inventory: &Inventory<'_>,
+    shard: &Shard<'_>,
+    free: &[&Status],
+) -> (usize, Option<usize>, usize) {
+    if !shard.has_slots() {
+        return (usize::MAX, None, 0);
+    }
+    let overlap = free.iter().map(|node| shard.kept_in(&node.me.zone)).min();
+    let zone_sizes = shard.kept().map(|member| kept_in(inventory.shards(), &member.entry.zone));
+    (shard.kept().count(), overlap, zone_sizes.sum())
+}
+
+/// A zone that the shard lacks goes first. On a tie the largest zone does, or the last shard would
+/// get two nodes from that zone.
+fn zone_rank(
+    inventory: &Inventory<'_>,
+    shard: &Shard<'_>,
+    free: &[&Status],
+    zone: &str,
+) -> (usize, Reverse<usize>) {
+    let unplaced = free.iter().filter(|node| node.me.zone == zone).count();
+    (shard.kept_in(zone), Reverse(kept_in(inventory.incomplete(), zone) + unplaced))
+}
+
+fn kept_in<'a>(shards: impl Iterator<Item = &'a Shard<'a>>, zone: &str) -> usize {
+    shards.map(|shard| shard.kept_in(zone)).sum()
+}
+
+/// The kept nodes of unused shards, which are free to join another shard. A primary is free only
+/// after its kept replicas have left, because it must release them.
+fn free_nodes<'a>(inventory: &Inventory<'a>) -> Vec<&'a Status> {
+    let mut free = Vec::new();
+    for shard in inventory.others.iter().filter(|shard| shard.is_unused()) {
+        free.extend(shard.kept_replicas());
+        if shard.primary.is_kept && shard.kept().count() == 1 {
+            free.extend(shard.primary.live);
+        }
+    }
+    // Gossip may lag behind a migration or failover, so the coordinator's table must agree.
+    free.retain(|node| inventory.me.agrees_with(node) && !is_reserved(inventory, node));
+    free
+}
+
+/// Whether a node replaces a member of a shard without a live primary, and waits for that shard.
+fn is_reserved(inventory: &Inventory<'_>, node: &Status) -> bool {
+    inventory.shards().any(|shard| shard.is_down() && shard.has_displaced_namesake(&node.me))
+}
+
+/// Attaches a replica to its shard's primary again if the replica cannot recover by itself: it
+/// replicates from a lost node, or refuses the primary's log for data that no shard needs.
+pub(super) fn reattach_replica(inventory: &Inventory<'_>) -> Option<Plan> {
+    for shard in inventory.shards().filter(|shard| shard.primary.live.is_some()) {
+        for node in shard.replicas() {
+            let follows_lost_node = node.me.primary.is_some_and(|id| shard.has_lost(id));
+            if follows_lost_node || (node.has_foreign_primary() && is_dispensable(inventory, node))
+            {
+                return Some(replicate(node, shard));
+            }
+        }
+    }
+    None
+}
+
+/// Whether a replica may drop its data: it has no keys, or its own group continues without it. That
+/// group's leader has every write that the group has acknowledged.
+fn is_dispensable(inventory: &Inventory<'_>, node: &Status) -> bool {
+    let has_leader = node.group().is_some()
+        && inventory.live().any(|other| other.is_leader() && other.group() == node.group());
+    !node.local.has_keys || (has_leader && !inventory.is_listed_by_owner(node))
+}
+
+/// Takes a replica from a shard with too many, for a shard with too few or for a new one.
+pub(super) fn move_replica(inventory: &Inventory<'_>) -> Option<Plan> {
+    let has_all_nodes = inventory.missing() == 0;
+    let extra = extra_replicas(inventory);
+    if let Some(to) = inventory.incomplete().find(|shard| shard.has_slots() || has_all_nodes) {
+        let node = extra.into_iter().min_by_key(|node| to.kept_in(&node.me.zone))?;
+        return Some(replicate(node, to));
+    }
+    if !has_all_nodes || !inventory.lacks_shard() {
+        return None;
+    }
+    let node = free_nodes(inventory).pop().or(extra.first().copied())?;
+    Some(Plan::step(node, Step::Leave, format!("beginning a new shard with {}", node.me.name())))
+}
+
+/// The replicas of healthy shards with too many nodes. Those that share their zone come first.
+fn extra_replicas<'a>(inventory: &Inventory<'a>) -> Vec<&'a Status> {
+    let mut extra = Vec::new();
+    for shard in &inventory.targets {
+        if shard.kept().count() > inventory.shape.shard_size() && shard.weakness().is_none() {
+            extra.extend(shard.kept_replicas().map(|node| (node, shard.kept_in(&node.me.zone))));
+        }
+    }
+    extra.sort_by_key(|(_, in_zone)| Reverse(*in_zone));
+    extra.into_iter().map(|(node, _)| node).collect()
+}
+
+fn replicate(node: &Status, shard: &Shard<'_>) -> Plan {
+    let primary = shard.primary.entry.id;
+    let name = node.me.name();
+    if node.entry(primary).is_none_or(|entry| entry.is_replica) {
+        return learning(node, shard.primary.entry).into();
+    }
+    if shard.primary.live.is_some_and(|primary| awaits_compression(node, primary)) {
+        let reason = format!("waiting until {name} has the shared configuration");
+        return State::Working.because(reason).into();
+    }
+    let doing = format!("making {name} a replica of {}", shard.name());
+    Plan::step(node, Step::Replicate(primary), doing)
+}
+
+/// Without a shared `value-compression yes`, the node might not fit the primary's data.
+fn awaits_compression(node: &Status, primary: &Status) -> bool {
+    primary.local.compresses
+        && !node.local.compresses
+        && node.local.shared_version < primary.local.shared_version
+}

@@ -1,0 +1,96 @@
+//! This node's dataset as the driver reports it, and the validity of a replica's data.
+
+use super::Context;
+use crate::base::Millis;
+
+/// The time in which a process that was paused reads what its link has buffered.
+const DRAIN_TIME: Millis = Millis(1000);
+
+/// The state of the dataset.
+#[derive(Clone, Debug, Default)]
+pub struct Dataset {
+    pub is_loaded: bool,
+    /// It was not empty when it was loaded, and this node has not changed its shard since.
+    pub had_keys: bool,
+    /// On a replica: the time since it last received a byte from a primary of its shard, or noticed
+    /// the end of that link. It is [`Millis::MAX`] if the data did not come from one.
+    pub age: Millis,
+    /// The offset and the time of the stream's latest progress. Unlike `age`, it ignores a link's
+    /// timeout, and bytes that have waited for a paused process. Neither makes the data any newer.
+    progress: Option<(u64, Millis)>,
+    reported_at: Millis,
+    /// When the latest pause of this process ended.
+    resumed_at: Millis,
+}
+
+impl Dataset {
+    /// Whether the data has come from a primary of this node's shard.
+    pub fn has_synced(&self) -> bool {
+        self.age < Millis::MAX
+    }
+
+    /// Takes the driver's periodic report. A gap of more than `pause` between two is a pause.
+    pub fn record(&mut self, now: Millis, offset: u64, age: Millis, pause: Millis) {
+        if now.since(self.reported_at) > pause || now < self.resumed_at {
+            self.resumed_at = now;
+        }
+        self.reported_at = now;
+        self.age = age;
+        let received_at = now.since(age);
+        let was_buffered = received_at < self.resumed_at + DRAIN_TIME;
+        self.progress = match self.progress {
+            _ if !self.has_synced() => None,
+            Some((known, at)) if known == offset || was_buffered => Some((known, at.min(now))),
+            _ => Some((offset, received_at)),
+        };
+    }
+
+    /// The time since the stream's latest progress.
+    fn stalled_for(&self, now: Millis) -> Millis {
+        self.progress.map_or(Millis::MAX, |(_, at)| now.since(at))
+    }
+}
+
+impl Context {
+    /// For how long this replica's data has been older than `cluster-replica-validity-factor`
+    /// allows. A cache prefers a miss to an old value, and so uses the stricter age.
+    pub fn data_too_old_for(&self) -> Millis {
+        let factor = u64::from(self.settings.replica_validity_factor);
+        if factor == 0 || !self.table.me().is_replica() {
+            return Millis::ZERO;
+        }
+        let age = match self.settings.gives_up_lost {
+            true => self.dataset.stalled_for(self.now),
+            false => self.dataset.age,
+        };
+        // The node timeout in which the failure is detected does not count towards the age.
+        let timeouts = Millis(self.settings.node_timeout.0.saturating_mul(factor + 1));
+        age.since(timeouts).since(self.settings.repl_ping_replica_period)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The stall after reports of a time, an offset and an age, all times in seconds.
+    fn stall(reports: &[(u64, u64, u64)]) -> u64 {
+        let mut dataset = Dataset::default();
+        for &(now, offset, age) in reports {
+            dataset.record(Millis::from_secs(now), offset, Millis::from_secs(age), Millis(5000));
+        }
+        dataset.stalled_for(dataset.reported_at).as_secs()
+    }
+
+    #[test]
+    fn timeout_of_the_link_does_not_make_the_data_newer() {
+        assert_eq!(stall(&[(10, 1, 0), (14, 1, 4), (15, 1, 0)]), 5);
+        assert_eq!(stall(&[(10, 1, 0), (14, 1, 4), (15, 2, 0)]), 0);
+    }
+
+    #[test]
+    fn bytes_that_have_waited_for_a_paused_process_do_not_make_the_data_newer() {
+        assert_eq!(stall(&[(10, 1, 0), (100, 2, 0), (103, 2, 3)]), 93);
+        assert_eq!(stall(&[(10, 1, 0), (100, 2, 0), (103, 3, 0)]), 0);
+    }
+}

@@ -1,0 +1,101 @@
+//! A cache prefers a miss to an outage and to an old value.
+
+use std::time::Duration;
+
+use support::shards::info_number;
+use support::{TestServer, eventually, nodes_seen_by, until};
+
+use super::fleet::{Fleet, reports};
+
+/// A replica's data is too old after 7 s.
+const CACHE: &str = "--autopilot-give-up-lost yes --cluster-require-full-coverage no \
+    --cluster-replica-validity-factor 1 --repl-ping-replica-period 1";
+
+/// Writes a key of a primary, waits until its replica has it, and returns the key.
+fn replicated_key(primary: &TestServer) -> usize {
+    let mut client = primary.client();
+    let key = (0..1000).find(|key| client.run(&format!("SET {key} old")).is_ok()).expect("a key");
+    client.check("WAIT 1 0 => 1");
+    key
+}
+
+fn serves(node: &TestServer, key: usize) -> bool {
+    node.client().run(&format!("SET {{{key}}}probe 1")).is_ok()
+}
+
+#[test]
+#[ignore = "slow"]
+fn outdated_replica_deletes_its_keys_before_it_serves() {
+    let mut fleet = Fleet::formed(3, 1, CACHE);
+    let shard = fleet.shards().remove(1);
+    let key = replicated_key(&fleet.nodes[shard[0]]);
+    let replica = &fleet.nodes[shard[1]];
+    replica.client().check("CONFIG SET primaryuser nobody primaryauth wrong => +OK");
+    replica.client().check("CLIENT KILL TYPE master => 1");
+    fleet.nodes[shard[0]].client().check(&format!("DEL {key} => 1"));
+    eventually("it is too old", || info_number(replica, "master_link_down_since_seconds") > 8);
+    fleet.wipe([shard[0]]);
+    fleet.start([shard[0]]);
+    let replica = &fleet.nodes[shard[1]];
+    eventually("the replica serves", || serves(replica, key));
+    replica.client().check(&format!("GET {key} => null"));
+}
+
+#[test]
+#[ignore = "slow"]
+fn empty_replica_serves_while_its_primary_stays_away() {
+    let mut fleet = Fleet::formed(3, 1, CACHE);
+    let shard = fleet.shards().remove(0);
+    let key = replicated_key(&fleet.nodes[shard[0]]);
+    shard.iter().for_each(|at| fleet.nodes[*at].kill());
+    fleet.start([shard[1]]);
+    eventually("the replica serves", || serves(&fleet.nodes[shard[1]], key));
+    fleet.start([shard[0]]);
+    fleet.wait_for_shape(3, 1);
+}
+
+#[test]
+#[ignore = "slow"]
+fn restarted_primaries_do_not_wait_for_empty_replicas() {
+    let mut fleet = Fleet::formed(3, 1, CACHE);
+    let with_key = |shard: &Vec<usize>| (shard[0], replicated_key(&fleet.nodes[shard[0]]));
+    let keys: Vec<_> = fleet.shards().iter().map(with_key).collect();
+    fleet.nodes.iter_mut().for_each(TestServer::kill);
+    // Any wait for a timeout outlasts the test.
+    fleet.set("cluster-node-timeout", 3_600_000);
+    fleet.start(0..6);
+    eventually("all serve", || keys.iter().all(|(at, key)| serves(&fleet.nodes[*at], *key)));
+}
+
+#[test]
+#[ignore = "slow"]
+fn four_shards_keep_their_keys_without_two_of_their_primaries() {
+    let mut fleet = Fleet::formed(4, 1, CACHE);
+    let shards = fleet.shards();
+    let keys = [0, 1].map(|at| replicated_key(&fleet.nodes[shards[at][0]]));
+    [shards[0][0], shards[1][0], shards[2][1]].into_iter().for_each(|at| fleet.nodes[at].kill());
+    for (shard, key) in shards.iter().zip(keys) {
+        eventually("the replica serves", || serves(&fleet.nodes[shard[1]], key));
+        fleet.nodes[shard[1]].client().check(&format!("GET {key} => old"));
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn replica_that_only_the_coordinator_cannot_reach_is_not_forgotten() {
+    const OTHER_SECRET: &str = "a-secret-that-the-coordinator-does-not-know";
+    let mut fleet = Fleet::formed(3, 1, "");
+    let shards = fleet.shards();
+    for at in shards.concat().split_off(1) {
+        let command = format!("CONFIG SET cluster-secret-alternate {OTHER_SECRET} => +OK");
+        fleet.nodes[at].client().check(&command);
+    }
+    fleet.nodes[shards[1][1]].kill();
+    fleet.directives += &format!(" --cluster-secret {OTHER_SECRET}");
+    fleet.start([shards[1][1]]);
+    let coordinator = &fleet.nodes[shards[0][0]];
+    coordinator.client().check("CONFIG SET autopilot-replace-after 2 => +OK");
+    let is_forgotten = || nodes_seen_by(&fleet.nodes[shards[1][0]]).len() < 6;
+    eventually("it notices", || reports(coordinator, "waiting", "the network") || is_forgotten());
+    assert!(!until(Duration::from_secs(4), is_forgotten));
+}
