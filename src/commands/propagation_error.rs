@@ -12,44 +12,24 @@ use crate::spec::{CmdError, Flags, Group};
 use crate::state::ClientFlags;
 use crate::state::conditions::Condition;
 
-/// The prefixes of the errors for an option that a command does not have.
-const UNKNOWN_OPTION_ERRORS: &[&str] = &[
-    "ERR Invalid condition",
-    "ERR Mandatory argument FIELDS is missing",
-    "ERR The `numfields` parameter must match",
-    "ERR unknown argument",
-    "ERR unknown command",
-    "ERR unknown subcommand",
-    "ERR Unrecognized ",
-    "ERR Unsupported option",
-];
-
 /// Whether a command failed because this node does not know it or one of its options, or does not
 /// support its database or its value's type.
 ///
 /// Such a failure stops an AOF load. This function must therefore never match an error that depends
 /// on the dataset or on the range of a number: a node's own AOF could cause those.
 fn is_unsupported(command: &str, error: &CmdError) -> bool {
-    let text = error.to_string();
     match error {
         CmdError::Unsupported(_)
+        | CmdError::UnknownCommand(_)
+        | CmdError::UnknownOption(_)
         | CmdError::Syntax
         | CmdError::WrongArity { .. }
         | CmdError::DbOutOfRange => true,
         // ZADD parses an unknown option as a score, and XADD as an ID.
         CmdError::NotFloat => command == "zadd",
-        _ if command == "xadd" && text.starts_with("ERR Invalid stream ID") => true,
-        _ => UNKNOWN_OPTION_ERRORS.iter().any(|start| text.starts_with(start)),
+        CmdError::InvalidStreamId => command == "xadd",
+        _ => false,
     }
-}
-
-/// The command name in an "unknown command" or "unknown subcommand" error.
-fn unknown_name(error: &CmdError) -> Option<String> {
-    let text = error.to_string();
-    let rest = ["ERR unknown command '", "ERR unknown subcommand '"]
-        .iter()
-        .find_map(|before| text.strip_prefix(before))?;
-    rest.split('\'').next().map(str::to_owned)
 }
 
 impl Ctx<'_> {
@@ -58,8 +38,11 @@ impl Ctx<'_> {
     /// commands depend on this one: see `unrunnable` in [`crate::replication::role::Role`].
     #[cold]
     pub fn propagation_failed(&mut self, command: &str, error: &CmdError) {
-        let unknown = unknown_name(error);
-        let command = unknown.as_deref().unwrap_or(command);
+        let unknown = match error {
+            CmdError::UnknownCommand(unknown) => Some(unknown.name.as_str()),
+            _ => None,
+        };
+        let command = unknown.unwrap_or(command);
         let count = 1 + self.server.stats.unexpected_errors.fetch_add(1, Ordering::Relaxed);
         let from_file = self.server.conditions.load().contains(Condition::LOADING);
         let source = if from_file { "append-only file" } else { "primary" };
@@ -94,7 +77,7 @@ impl Ctx<'_> {
         }
         let is_unsupported = is_unsupported(command, error);
         let can_continue = !is_unsupported && (from_file || !self.is_exact_copy());
-        if !can_continue && self.changes_data(command) {
+        if !can_continue && (unknown.is_some() || self.changes_data(command)) {
             self.effects.unsupported |= is_unsupported;
             self.server.replication.lock().unrunnable = Some(command.to_owned());
             self.client.set(ClientFlags::CLOSE_AFTER_REPLY, true);

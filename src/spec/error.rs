@@ -25,6 +25,8 @@ pub enum CmdError {
     IndexOutOfRange,
     #[error("ERR no such key")]
     NoSuchKey,
+    #[error("ERR Invalid stream ID specified as stream command argument")]
+    InvalidStreamId,
     #[error("ERR invalid cursor")]
     InvalidCursor,
     #[error("ERR DB index is out of range")]
@@ -82,6 +84,19 @@ pub enum CmdError {
     /// See [`CmdError::unsupported`].
     #[error("{}", String::from_utf8_lossy(.0))]
     Unsupported(Box<[u8]>),
+    /// A fixed text for arguments that another server may accept, with the effect of
+    /// [`CmdError::unsupported`].
+    #[error("{0}")]
+    UnknownOption(&'static str),
+    #[error("{}", .0.reply)]
+    UnknownCommand(Box<UnknownCommand>),
+}
+
+/// A command or subcommand that this node does not have.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct UnknownCommand {
+    pub name: String,
+    reply: CmdError,
 }
 
 impl CmdError {
@@ -126,6 +141,13 @@ impl CmdError {
         CmdError::Unsupported(self.wire().into())
     }
 
+    /// The same reply, for the unknown command or subcommand `name`.
+    #[must_use]
+    pub fn for_unknown_command(self, name: &[u8]) -> CmdError {
+        let name = String::from_utf8_lossy(name).into_owned();
+        CmdError::UnknownCommand(Box::new(UnknownCommand { name, reply: self }))
+    }
+
     /// The error for a subcommand with an invalid combination of arguments. `typed` is its name as
     /// the client sent it.
     #[must_use]
@@ -137,6 +159,7 @@ impl CmdError {
             container.to_ascii_uppercase().as_bytes(),
             b" HELP.",
         ])
+        .unsupported()
     }
 
     /// The EXECABORT reply to an EXEC that was rejected with this error.
@@ -152,6 +175,7 @@ impl CmdError {
     pub fn wire(&self) -> Cow<'_, [u8]> {
         match self {
             CmdError::Bytes(bytes) | CmdError::Unsupported(bytes) => Cow::Borrowed(bytes),
+            CmdError::UnknownCommand(unknown) => unknown.reply.wire(),
             other => Cow::Owned(other.to_string().into_bytes()),
         }
     }

@@ -76,6 +76,7 @@ fn unknown_command(request: RawRequest<'_>) -> CmdError {
     }
     let name = echo(request.arg(0), ECHO_MAX);
     CmdError::echoing(&[b"ERR unknown command '", name, b"', with args beginning with: ", &args])
+        .for_unknown_command(name)
 }
 
 #[cold]
@@ -83,6 +84,7 @@ fn unknown_subcommand(request: RawRequest<'_>) -> CmdError {
     let container = echo(request.arg(0), ECHO_MAX).to_ascii_uppercase();
     let name = echo(request.arg(1), ECHO_MAX);
     CmdError::echoing(&[b"ERR unknown subcommand '", name, b"'. Try ", &container, b" HELP."])
+        .for_unknown_command(name)
 }
 
 /// Truncates to `max` bytes and at the first zero byte.

@@ -13,7 +13,7 @@ const BAD_RATE: CmdError = CmdError::text("ERR the error rate must be above 0 an
 const BAD_CAPACITY: CmdError = CmdError::text("ERR the capacity must be 1 to 1073741824");
 const BAD_EXPANSION: CmdError = CmdError::text("ERR the expansion must be 0 to 32768");
 const CONFLICT: CmdError = CmdError::text("ERR a NONSCALING filter cannot have an expansion");
-pub(super) const UNKNOWN_OPTION: CmdError = CmdError::text("ERR unknown argument");
+pub(super) const UNKNOWN_OPTION: CmdError = CmdError::UnknownOption("ERR unknown argument");
 
 /// The expansion that a NONSCALING filter stores. It has no effect.
 const UNUSED_EXPANSION: u32 = 2;

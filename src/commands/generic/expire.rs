@@ -28,7 +28,9 @@ impl Conditions {
                 b"GT" => conditions.gt = true,
                 b"LT" => conditions.lt = true,
                 _ => {
-                    return Err(CmdError::echoing(&[b"ERR Unsupported option ", token.raw()]));
+                    return Err(
+                        CmdError::echoing(&[b"ERR Unsupported option ", token.raw()]).unsupported()
+                    );
                 }
             }
         }

@@ -14,15 +14,16 @@ use crate::types::ELEMENT_EXPIRY_MAX;
 pub const HEXPIRE_EVENT: Event = Event::hash("hexpire");
 pub const HPERSIST_EVENT: Event = Event::hash("hpersist");
 
-pub const MISSING_FIELDS: CmdError =
-    CmdError::text("ERR Mandatory argument FIELDS is missing or not at the right position");
+pub const MISSING_FIELDS: CmdError = CmdError::UnknownOption(
+    "ERR Mandatory argument FIELDS is missing or not at the right position",
+);
 /// The HEXPIRE family's error for an invalid field count.
 pub const BAD_COUNT: CmdError =
     CmdError::text("ERR Parameter `numFields` should be greater than 0");
 /// The other commands' error for an invalid field count.
 pub const BAD_NUMBER: CmdError = CmdError::text("ERR Number of fields must be a positive integer");
 const MISMATCH: CmdError =
-    CmdError::text("ERR The `numfields` parameter must match the number of arguments");
+    CmdError::UnknownOption("ERR The `numfields` parameter must match the number of arguments");
 const NEGATIVE: CmdError = CmdError::text("ERR invalid expire time, must be >= 0");
 
 /// The maximum expiry time that a client can give a field. As in Redis, it has 46 bits.

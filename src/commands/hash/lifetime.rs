@@ -83,7 +83,10 @@ impl Options {
                         }
                     }
                     _ if pairs.is_some() => return Err(args.wrong_arity()),
-                    _ => return Err(CmdError::echoing(&[b"ERR unknown argument: ", token.raw()])),
+                    _ => {
+                        return Err(CmdError::echoing(&[b"ERR unknown argument: ", token.raw()])
+                            .unsupported());
+                    }
                 }
             }
             if let Some(lifetime) = said {

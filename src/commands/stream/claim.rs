@@ -118,7 +118,7 @@ impl<'a> Claim<'a> {
                 b"LASTID" if args.left() > 0 => self.last_id = Some(ids::read(args.bytes()?)?),
                 _ => {
                     let text = b"ERR Unrecognized XCLAIM option '";
-                    return Err(CmdError::echoing(&[text, token.raw(), b"'"]));
+                    return Err(CmdError::echoing(&[text, token.raw(), b"'"]).unsupported());
                 }
             }
         }

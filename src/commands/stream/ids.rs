@@ -4,8 +4,7 @@ use crate::base::number::parse_i64;
 use crate::spec::{CmdError, CmdResult};
 use crate::types::StreamId;
 
-pub const INVALID_ID: CmdError =
-    CmdError::text("ERR Invalid stream ID specified as stream command argument");
+const INVALID_ID: CmdError = CmdError::InvalidStreamId;
 const INVALID_START: CmdError = CmdError::text("ERR invalid start ID for the interval");
 const INVALID_END: CmdError = CmdError::text("ERR invalid end ID for the interval");
 

@@ -84,7 +84,7 @@ impl<'a> Options<'a> {
                 }
                 _ => {
                     let text = b"ERR Unrecognized XNACK option '";
-                    return Err(CmdError::echoing(&[text, token.raw(), b"'"]));
+                    return Err(CmdError::echoing(&[text, token.raw(), b"'"]).unsupported());
                 }
             }
         }

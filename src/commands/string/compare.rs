@@ -8,7 +8,7 @@ use crate::spec::{
 };
 
 const BAD_CONDITION: CmdError =
-    CmdError::text("ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE");
+    CmdError::UnknownOption("ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE");
 const NO_STRING: CmdError =
     CmdError::text("ERR Key should be of string type if conditions are specified");
 const BAD_DIGEST: CmdError = CmdError::text("ERR must be exactly 16 hexadecimal characters");

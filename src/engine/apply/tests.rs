@@ -19,12 +19,16 @@ struct Replica {
 
 impl Replica {
     fn new(threads: u32) -> Replica {
-        let local = Local::with_settings(Settings {
+        Replica::with(Settings {
             replica_apply_threads: threads,
             replica_parallel_apply_lag: 0,
             repl_backlog_size: 1 << 30,
             ..Settings::default()
-        });
+        })
+    }
+
+    fn with(settings: Settings) -> Replica {
+        let local = Local::with_settings(settings);
         let lane = local.server.lane(Lane::Replication);
         let worker = Worker::new(lane, Arc::clone(&local.server), Rng::from_seed(1));
         let shared = Arc::new(ClientShared::new(99, Origin::here(), Millis(1)));
@@ -160,6 +164,33 @@ fn offset_stops_before_the_transaction_of_an_unsupported_command() {
     assert_eq!(replica.local.server.log.db(), Some(2));
     assert_eq!(replica.local.server.replication.lock().unrunnable.as_deref(), Some("set"));
     assert_eq!(replica.in_parallel(), 2);
+}
+
+#[test]
+fn only_an_unsupported_write_ends_the_link_of_a_writable_replica() {
+    let cases = [
+        ("NEWER k", Some("NEWER")),
+        ("get'newer k", Some("get'newer")),
+        ("XGROUP get k", Some("get")),
+        ("XGROUP CREATE s h $ NEWER", Some("xgroup|create")),
+        ("EXPIRE k 1 NEWER", Some("expire")),
+        ("HPERSIST k NEWER 1 f", Some("hpersist")),
+        ("HPERSIST k FIELDS 1 f NEWER", Some("hpersist")),
+        ("HEXPIRE k 1 NEWER FIELDS 1 f", Some("hexpire")),
+        ("DELEX a NEWER 1", Some("delex")),
+        ("BF.INSERT k NEWER ITEMS x", Some("bf.insert")),
+        ("XCLAIM s g c 0 1-1 NEWER", Some("xclaim")),
+        ("XADD s NEWER f v", Some("xadd")),
+        ("XDEL s NEWER", None),
+        ("LPUSH a x", None),
+    ];
+    for (line, unrunnable) in cases {
+        let mut replica =
+            Replica::with(Settings { replica_read_only: false, ..Settings::default() });
+        replica.receive(&stream(&["SET a 1", "XGROUP CREATE s g $ MKSTREAM", line]));
+        let role = replica.local.server.replication.lock();
+        assert_eq!(role.unrunnable.as_deref(), unrunnable, "{line}");
+    }
 }
 
 #[test]
