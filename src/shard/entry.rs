@@ -9,7 +9,7 @@ use super::{Group, JointMembership, ParseError, Term};
 /// It travels in the replication stream as the argument of a PING. Other kinds of replica ignore
 /// the PING but count its bytes. Text form: `redpoll-shard/<term>/<list>`, followed by
 /// `/<next list>` during a change, and by `#<group>` in version 2.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct MembershipEntry {
     pub term: Term,
     pub lists: JointMembership,

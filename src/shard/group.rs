@@ -19,7 +19,7 @@ const FORMER_MAX: usize = 16;
 pub(super) const LOST_MAX: usize = 64;
 
 /// A group's ID and stage. Text form: `<id>` if it is active, and `<id>?` if it is only proposed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Group {
     pub id: GroupId,
     /// Every node that can be elected has the proposal, so no later leader can drop or replace it.
@@ -50,7 +50,7 @@ impl FromStr for Group {
 }
 
 /// How a node stopped being part of a group. Text form: `left` or `ended`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Exit {
     /// The node has left, and the group may continue without it.
     Left,
@@ -79,7 +79,7 @@ impl FromStr for Exit {
 }
 
 /// A group that a node was part of. The node's vote still binds it if it returns.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct FormerGroup {
     pub id: GroupId,
     pub exit: Exit,
@@ -87,7 +87,7 @@ pub struct FormerGroup {
 }
 
 /// The part of the hard state that protocol version 2 adds.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct GroupState {
     /// The node's group. It has one only while it requires a quorum.
     pub current: Option<Group>,

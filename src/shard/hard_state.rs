@@ -12,7 +12,7 @@ use crate::base::ReplId;
 /// `<term>;bound:<group>`, which version 1 refuses to start with.
 ///
 /// Lost members and former groups follow as a second variable, which version 1 ignores.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct HardState {
     /// The voted term: the highest term that this node has voted in, led or replicated from.
     pub voted_term: Option<Term>,
@@ -56,7 +56,7 @@ impl HardState {
 
 /// A mark, which identifies saved data that includes everything the node acknowledged. A node that
 /// loads this data is intact; `member/marks.rs` has the rules. Text form: `<id>@<offset>;<entry>`.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Mark {
     /// The member's node ID. Protocol version 1 instead wrote the snapshot's replication ID, or
     /// `None` (`-`) if the data was in the append-only file.

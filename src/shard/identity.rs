@@ -10,7 +10,7 @@ use super::{Exit, Group, ParseError, Term};
 use crate::base::NodeId;
 
 /// A replica's description of itself.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Identity {
     pub id: NodeId,
     pub voted_term: Option<Term>,
@@ -72,7 +72,7 @@ impl Identity {
 }
 
 /// The groups that a primary names in its reply.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Groups {
     /// The primary's own group.
     pub own: Option<Group>,
@@ -83,7 +83,7 @@ pub struct Groups {
 
 /// The primary's reply to a replica's `REPLCONF shard-member`. Text form: `LEADS <term> <offset>`
 /// or `FREE <term>`, followed by `<group> <exit>` if the reply names groups.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum HandshakeReply {
     /// The primary leads this term, and its log ends at this offset.
     Leads(Term, u64, Groups),

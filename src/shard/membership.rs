@@ -13,7 +13,7 @@ const MEMBERS_MAX: usize = 1000;
 /// The members of a shard, and the number of members besides the leader that must have a write
 /// before it is acknowledged (W). An empty list means that the durability guarantee is off: the
 /// node that the cluster elects is the primary. Text form: `1:<node>,<node>`.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Membership {
     pub members: BTreeSet<NodeId>,
     pub needed: usize,
@@ -65,7 +65,7 @@ impl FromStr for Membership {
 
 /// The member list in force and, during a change, the next one. While there are two, writes and
 /// elections need a quorum in each (joint consensus).
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct JointMembership {
     pub current: Membership,
     pub next: Option<Membership>,

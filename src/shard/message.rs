@@ -9,7 +9,7 @@ use crate::base::GroupId;
 
 /// A message between members. It may be delayed, duplicated or lost. Text form: that of its kind,
 /// after `in <group>` if it has a group. Version 1 cannot read such a message, and drops it.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ShardMessage {
     /// The sender's group. A reply has the group of its request.
     pub group: Option<GroupId>,
@@ -17,7 +17,7 @@ pub struct ShardMessage {
 }
 
 /// The contents of a [`ShardMessage`].
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum MessageKind {
     /// Requests a vote for `term` (Raft's `RequestVote`). `is_forced` is set if the sender is a
     /// primary or was asked to take over. Without it, a member that has a live primary rejects the

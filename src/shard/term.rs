@@ -9,7 +9,7 @@ use crate::base::{NodeId, Slot};
 /// One node's period as leader of a shard, as in Raft. Terms are ordered by generation, then by
 /// number, then by node ID, so two nodes never share a term. Text form: `7-<node>`, or `1.7-<node>`
 /// after the first generation.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Term {
     /// Rises when a group replaces lost members. Numbers keep rising across generations.
     pub generation: u64,
@@ -73,7 +73,7 @@ pub fn format_optional(value: Option<impl fmt::Display>) -> String {
 
 /// A log position. Positions are compared by the last term in the log, then by offset, because
 /// whatever a deposed leader appended was never acknowledged. Text form: `7-<node>@123`.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LogPosition {
     pub term: Option<Term>,
     pub offset: u64,

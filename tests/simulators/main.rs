@@ -1,6 +1,7 @@
 //! The deterministic simulators. `docs/internals/simulators.md` describes them.
 
 mod cluster;
+mod member_model;
 mod sentinel;
 mod shared;
 

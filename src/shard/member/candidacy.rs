@@ -6,7 +6,7 @@ use crate::base::{Millis, NodeId};
 use crate::shard::{JointMembership, LogPosition, Term};
 
 /// The votes that a candidate needs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Quorum {
     /// None, because the guarantee was off before or the operator has accepted data loss.
     None,
@@ -17,7 +17,7 @@ pub(super) enum Quorum {
 }
 
 /// The state of one campaign.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Hash)]
 pub(super) struct Candidacy {
     pub term: Term,
     /// The member lists for the term's first membership entry. `None` if this node does not know
@@ -44,7 +44,7 @@ pub(super) struct Candidacy {
 }
 
 /// The state of a member that has rejected the vote request.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, Hash)]
 pub(super) struct Rejection {
     pub voted_term: Option<Term>,
     pub position: LogPosition,
@@ -63,11 +63,10 @@ impl Candidacy {
         })
     }
 
-    pub fn rewind(&mut self, now: Millis) {
+    /// All timestamps.
+    pub fn times(&mut self) -> impl Iterator<Item = &mut Millis> {
         let optional = self.asked_at.iter_mut().chain(&mut self.retry_at);
-        for time in optional.chain([&mut self.started_at, &mut self.requested_at]) {
-            *time = (*time).min(now);
-        }
+        optional.chain([&mut self.started_at, &mut self.requested_at])
     }
 
     /// Whether only a later generation could get the vote of the member that sent `rejection`.

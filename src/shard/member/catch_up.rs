@@ -19,7 +19,7 @@ const PAUSE: Millis = Millis(1200);
 const DISCONNECT_TIME: Millis = Millis(30);
 
 /// The state of a replica that catches up before it campaigns.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Hash)]
 pub(super) struct CatchUp {
     /// The term in which the replica replicates.
     term: Term,
@@ -66,7 +66,7 @@ impl CatchUp {
 
 /// A member's latest pause for another member's catch-up: the term in which it replicated, and when
 /// it stopped.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, Hash)]
 pub(super) struct Pause(Option<(Term, Millis)>);
 
 impl Pause {

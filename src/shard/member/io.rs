@@ -8,7 +8,7 @@ use crate::shard::{
 };
 
 /// Another node of the shard that can be a member.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Peer {
     pub id: NodeId,
     pub has_failed: bool,
@@ -16,7 +16,7 @@ pub struct Peer {
 
 /// The failover authority (a cluster's primaries or a shard's sentinels, which decide where clients
 /// go), by how it treats shard votes.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum FailoverAuthority {
     /// It promotes a node only after that node has won the shard votes.
     #[default]
@@ -28,7 +28,7 @@ pub enum FailoverAuthority {
 }
 
 /// The member's environment, according to the settings and to the cluster or the sentinels.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Environment {
     /// This node has the primary role, with or without slots.
     pub is_primary: bool,
@@ -72,7 +72,7 @@ pub struct Environment {
 }
 
 /// A move to another shard that waits for [`Output::released`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Departure {
     /// A random number that tells this attempt from earlier ones.
     pub request: u64,
@@ -83,7 +83,7 @@ pub struct Departure {
 }
 
 /// Why a node moves to another shard.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Reason {
     /// CLUSTER REPLICATE. The node may leave even if its shard then has too few members.
     Operator,

@@ -6,7 +6,7 @@ use crate::base::{Millis, NodeId};
 use crate::shard::Term;
 
 /// A leader's state for its term.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Hash)]
 pub(super) struct Leadership {
     pub term: Term,
     /// The offset just after the membership entry that started the term, or that turned the
@@ -32,7 +32,7 @@ pub(super) struct Leadership {
 }
 
 /// A leader's record of a replica that wants to leave.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Hash)]
 pub(super) struct Leaver {
     pub request: u64,
     /// An operator moves the replica.
@@ -59,9 +59,9 @@ impl Leadership {
         }
     }
 
-    /// Clamps the timestamps after a backward clock jump.
-    pub fn rewind(&mut self, now: Millis) {
+    /// All timestamps.
+    pub fn times(&mut self) -> impl Iterator<Item = &mut Millis> {
         let requests = self.leavers.values_mut().map(|leaver| &mut leaver.repeated_at);
-        requests.chain(&mut self.stale_since).for_each(|time| *time = (*time).min(now));
+        requests.chain(&mut self.stale_since)
     }
 }

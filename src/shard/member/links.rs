@@ -9,7 +9,7 @@ use crate::shard::Term;
 /// replicas.
 const LINKS_MAX: usize = 1000;
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Hash)]
 struct Link {
     /// The term that the replica was given in the handshake.
     term: Option<Term>,
@@ -23,7 +23,7 @@ struct Link {
 }
 
 /// The latest link of each replica. A link stays in the table after its connection has closed.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Hash)]
 pub(super) struct Links(BTreeMap<NodeId, Link>);
 
 impl Links {

@@ -11,6 +11,8 @@
 //! A file matches a mark only if the same member wrote it while it was intact. A recovering member
 //! names no owner in its files, so a second restart does not make it intact.
 
+use std::hash::{Hash, Hasher};
+
 use super::version_1;
 use crate::base::NodeId;
 use crate::shard::{DataFile, HardState, LogPosition, LogState, Mark, MembershipEntry, StoredLog};
@@ -34,8 +36,16 @@ pub(super) struct Marks {
     shutdown: Option<ShuttingDown>,
 }
 
+impl Hash for Marks {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        let Marks { is_loaded, is_valid, is_always, synced, goal, unconfirmed, shutdown } = self;
+        let entry = unconfirmed.as_ref().map(|state| &state.entry);
+        (is_loaded, is_valid, is_always, synced, goal, entry, shutdown).hash(hasher);
+    }
+}
+
 /// The state of a member that is shutting down and acknowledges nothing more.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Hash)]
 struct ShuttingDown {
     /// The member's position when it stopped acknowledging, if it was intact.
     mark: Option<Mark>,

@@ -13,6 +13,7 @@ mod candidacy;
 mod candidate;
 mod catch_up;
 mod departure;
+mod fingerprint;
 mod follower;
 mod io;
 mod leader;
@@ -50,7 +51,7 @@ use crate::base::{GroupId, Millis, NodeId, Rng};
 const BACKOFF: Millis = Millis(1000);
 const BACKOFF_JITTER: u64 = 500;
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Hash)]
 enum State {
     /// The node has just started, or has voted and has not connected to a leader since.
     Idle,
@@ -64,7 +65,7 @@ enum State {
 }
 
 /// A node's connection to a primary, since it last started or was a primary itself.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Upstream {
     Unlinked,
     /// The node has left a shard, and has not connected to its new primary yet. The link to its old
@@ -83,7 +84,7 @@ impl Upstream {
 }
 
 /// The highest values that a member has seen in other nodes' terms and logs.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, Hash)]
 struct Seen {
     number: u64,
     generation: u64,
@@ -341,10 +342,11 @@ impl Member {
     /// Handles a backward clock jump: clamps timestamps to `now`, and shortens deadlines to match.
     fn rewind(&mut self, now: Millis) {
         self.backoff_until = self.backoff_until.since(self.now.since(now));
-        self.probed_at = self.probed_at.min(now);
+        let clamp = |time: &mut Millis| *time = (*time).min(now);
+        clamp(&mut self.probed_at);
         match &mut self.state {
-            State::Candidate(candidacy) => candidacy.rewind(now),
-            State::Leader(leadership) => leadership.rewind(now),
+            State::Candidate(candidacy) => candidacy.times().for_each(clamp),
+            State::Leader(leadership) => leadership.times().for_each(clamp),
             State::Idle | State::Follower { .. } => {}
         }
     }
