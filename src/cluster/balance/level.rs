@@ -1,10 +1,7 @@
 //! Levels the nodes by moving contiguous ranges from those above their share to those below.
 
-use super::{Account, Precision};
-use crate::base::Slot;
-
-/// A slot and its size.
-type SizedSlot = (Slot, u64);
+use super::{Account, Precision, SizedSlot};
+use crate::base::{Slot, SlotSet};
 
 /// Moves slots between the nodes' accounts, unless every node is within the threshold of its share.
 pub(super) fn level(accounts: &mut [Account], precision: Precision) {
@@ -25,7 +22,7 @@ pub(super) fn level(accounts: &mut [Account], precision: Precision) {
 /// Sets what each node should have, and returns whether that has changed. A slot that is larger
 /// than every share fits nowhere: it is its owner's whole target, and the others share the rest.
 fn set_targets(accounts: &mut [Account]) -> bool {
-    let heaviest = |account: &Account| account.slots.values().max().map_or(0.0, |max| *max as f64);
+    let heaviest = |account: &Account| account.sizes().max().unwrap_or(0) as f64;
     let mut rest: f64 = accounts.iter().map(|account| account.has).sum();
     let mut open: Vec<(f64, &mut Account)> =
         accounts.iter_mut().filter(|it| it.weight > 0.0).map(|it| (heaviest(it), it)).collect();
@@ -69,12 +66,14 @@ fn transfer(accounts: &mut [Account], percent: f64) -> bool {
         (!slots.is_empty()).then_some((*from, to, slots))
     });
     let Some((from, to, slots)) = chosen else { return false };
+    let moved: SlotSet = slots.iter().map(|(slot, _)| *slot).collect();
+    accounts[from].slots.retain(|(slot, _)| !moved.contains(*slot));
     for (slot, size) in slots {
-        accounts[from].slots.remove(&slot);
         accounts[from].has -= size as f64;
-        accounts[to].slots.insert(slot, size);
+        accounts[to].slots.push((slot, size));
         accounts[to].has += size as f64;
     }
+    accounts[to].slots.sort();
     true
 }
 
@@ -82,7 +81,7 @@ fn transfer(accounts: &mut [Account], percent: f64) -> bool {
 fn neighbours(account: &Account, slot: Slot) -> usize {
     let numbers = [slot.number().checked_sub(1), slot.number().checked_add(1)];
     let slots = numbers.into_iter().flatten().filter_map(Slot::new);
-    slots.filter(|slot| account.slots.contains_key(slot)).count()
+    slots.filter(|slot| account.slots.binary_search_by_key(slot, |it| it.0).is_ok()).count()
 }
 
 /// Slots, in few ranges, that fit into both the donor's surplus and the recipient's deficit.
@@ -93,7 +92,7 @@ fn neighbours(account: &Account, slot: Slot) -> usize {
 fn fitting_ranges(donor: &Account, recipient: &Account, percent: f64) -> Vec<SizedSlot> {
     let mut room = donor.surplus().min(-recipient.surplus()) as u64;
     let tolerance = (donor.wants.min(recipient.wants) * percent / 100.0) as u64;
-    let mut slots: Vec<SizedSlot> = donor.slots.iter().map(|(slot, size)| (*slot, *size)).collect();
+    let mut slots = donor.slots.clone();
     let mut ranges: Vec<&mut [SizedSlot]> =
         slots.chunk_by_mut(|a, b| a.0.index() + 1 == b.0.index()).collect();
     for range in &mut ranges {
@@ -145,11 +144,11 @@ fn trim_empty(piece: &[SizedSlot], ends_range: bool) -> &[SizedSlot] {
 /// A slot that does not fit, but still makes the two nodes more equal: the smallest, and of these
 /// the one that splits the fewest ranges.
 fn improving_slot(donor: &Account, recipient: &Account) -> Option<SizedSlot> {
-    let smallest = *donor.slots.values().filter(|size| **size > 0).min()?;
+    let smallest = donor.sizes().filter(|size| *size > 0).min()?;
     if smallest as f64 >= (donor.surplus() - recipient.surplus()) * (1.0 - 1e-9) - 1e-6 {
         return None;
     }
-    let slots = donor.slots.iter().filter(|(_, size)| **size == smallest).map(|(slot, _)| *slot);
+    let slots = donor.slots.iter().filter(|(_, size)| *size == smallest).map(|(slot, _)| *slot);
     let slot =
         slots.min_by_key(|slot| 2 + neighbours(donor, *slot) - neighbours(recipient, *slot))?;
     Some((slot, smallest))

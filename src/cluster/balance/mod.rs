@@ -62,14 +62,17 @@ pub struct Precision {
     pub target: f64,
 }
 
+/// A slot and its size.
+type SizedSlot = (Slot, u64);
+
 /// What one node has, and what it should have.
 struct Account {
     node: NodeId,
     weight: f64,
     has: f64,
     wants: f64,
-    /// The size of each slot.
-    slots: BTreeMap<Slot, u64>,
+    /// Sorted by slot.
+    slots: Vec<SizedSlot>,
 }
 
 /// The moves that bring each node as close to its share as the slot sizes allow.
@@ -151,6 +154,10 @@ pub fn by_pair(moves: &[Move]) -> Vec<(NodeId, NodeId, SlotSet)> {
 }
 
 impl Account {
+    fn sizes(&self) -> impl Iterator<Item = u64> {
+        self.slots.iter().map(|(_, size)| *size)
+    }
+
     fn surplus(&self) -> f64 {
         self.has - self.wants
     }
@@ -168,18 +175,19 @@ fn accounts(slots: &[Owned], shares: &[Share]) -> Vec<Account> {
             weight: share.weight,
             has: 0.0,
             wants: 0.0,
-            slots: BTreeMap::new(),
+            slots: Vec::new(),
         })
         .collect();
     for owned in slots {
         if let Some(account) = accounts.iter_mut().find(|account| account.node == owned.owner) {
             account.has += owned.size as f64;
-            account.slots.insert(owned.slot, owned.size);
+            account.slots.push((owned.slot, owned.size));
         }
     }
     let total: f64 = accounts.iter().map(|account| account.has).sum();
     let weights: f64 = accounts.iter().map(|account| account.weight).sum();
     for account in &mut accounts {
+        account.slots.sort();
         account.wants = if weights > 0.0 { total * account.weight / weights } else { 0.0 };
     }
     accounts
@@ -188,7 +196,7 @@ fn accounts(slots: &[Owned], shares: &[Share]) -> Vec<Account> {
 /// Empties the nodes of weight zero: the node with the largest deficit gets consecutive slots until
 /// it has its share, so that ranges stay contiguous.
 fn drain(accounts: &mut [Account]) {
-    let mut leaving: Vec<(Slot, u64)> = Vec::new();
+    let mut leaving: Vec<SizedSlot> = Vec::new();
     for account in accounts.iter_mut().filter(|account| account.weight <= 0.0) {
         leaving.extend(std::mem::take(&mut account.slots));
         account.has = 0.0;
@@ -203,22 +211,23 @@ fn drain(accounts: &mut [Account]) {
             stays.min_by(|a, b| key(a).total_cmp(&key(b))).expect("a node has a weight")
         });
         accounts[index].has += size as f64;
-        accounts[index].slots.insert(slot, size);
+        accounts[index].slots.push((slot, size));
         recipient = Some(index);
     }
+    accounts.iter_mut().for_each(|account| account.slots.sort());
 }
 
 /// The moves from the current owners to those in `accounts`.
 fn difference(slots: &[Owned], accounts: &[Account]) -> Vec<Move> {
-    let mut goes_to: Vec<Option<NodeId>> = vec![None; Slot::COUNT];
+    let mut goes_to: Vec<Option<&NodeId>> = vec![None; Slot::COUNT];
     for account in accounts {
-        account.slots.keys().for_each(|slot| goes_to[slot.index()] = Some(account.node));
+        account.slots.iter().for_each(|(slot, _)| goes_to[slot.index()] = Some(&account.node));
     }
     let is_drained = |node| {
         accounts.iter().any(|account: &Account| account.node == node && account.weight <= 0.0)
     };
     let moves = slots.iter().filter_map(|owned| {
-        let to = goes_to[owned.slot.index()].filter(|to| *to != owned.owner)?;
+        let to = *goes_to[owned.slot.index()].filter(|to| **to != owned.owner)?;
         let reason = if is_drained(owned.owner) { Reason::Drain } else { Reason::Balance };
         Some(Move { slot: owned.slot, from: owned.owner, to, size: owned.size, reason })
     });

@@ -32,8 +32,8 @@ pub struct NodeTable {
     me: NodeId,
     nodes: SortedNodes,
     owner: Box<[Option<NodeId>]>,
-    /// For each slot, whether its owner differs from that of the previous slot.
-    begins_share: Box<[bool]>,
+    /// One bit for each slot, which is set if its owner differs from that of the previous slot.
+    begins_share: Box<[u64]>,
     /// Slots whose owner has stopped claiming them. Any other claim wins, whatever its epoch.
     not_claimed: SlotSet,
     pub(super) open: OpenSlots,
@@ -69,7 +69,7 @@ impl NodeTable {
             me,
             nodes,
             owner: vec![None; Slot::COUNT].into_boxed_slice(),
-            begins_share: vec![false; Slot::COUNT].into_boxed_slice(),
+            begins_share: vec![0; Slot::COUNT / 64].into_boxed_slice(),
             not_claimed: SlotSet::empty(),
             open: OpenSlots::default(),
         }
@@ -214,28 +214,32 @@ impl NodeTable {
 
     /// The maximal runs of consecutive slots with the same owner, as (length, owner).
     pub fn shares(&self) -> impl Iterator<Item = (usize, Option<NodeId>)> {
-        const BLOCK: usize = 64;
-        let blocks = (0..).step_by(BLOCK).zip(self.begins_share.as_chunks::<BLOCK>().0);
-        let ends = blocks
-            .filter(|(_, block)| **block != [false; BLOCK])
-            .flat_map(|(first, _)| first..first + BLOCK)
-            .filter(|at| self.begins_share[*at]);
+        let words = self.begins_share.iter().enumerate().filter(|(_, word)| **word != 0);
+        let ends = words.flat_map(|(at, word)| {
+            let without_lowest = |rest: &u64| Some(rest & (rest - 1)).filter(|rest| *rest != 0);
+            let rests = std::iter::successors(Some(*word), without_lowest);
+            rests.map(move |rest| 64 * at + rest.trailing_zeros() as usize)
+        });
         ends.chain([Slot::COUNT]).scan(0, |begin, end| {
             let begin = std::mem::replace(begin, end);
             Some((end - begin, self.owner[begin]))
         })
     }
 
-    /// Updates the slot map and returns the previous owner.
-    fn replace_owner(&mut self, slot: Slot, owner: Option<NodeId>) -> Option<NodeId> {
+    /// Updates the slot map.
+    fn replace_owner(&mut self, slot: Slot, owner: Option<NodeId>) {
         let at = slot.index();
+        let mut mark = |at: usize, begins: bool| {
+            let word = &mut self.begins_share[at / 64];
+            *word = *word & !(1 << (at % 64)) | u64::from(begins) << (at % 64);
+        };
         if at > 0 {
-            self.begins_share[at] = self.owner[at - 1] != owner;
+            mark(at, self.owner[at - 1] != owner);
         }
         if let Some(next) = self.owner.get(at + 1) {
-            self.begins_share[at + 1] = *next != owner;
+            mark(at + 1, *next != owner);
         }
-        std::mem::replace(&mut self.owner[at], owner)
+        self.owner[at] = owner;
     }
 
     /// Gives the slot to a known node, or leaves it without an owner.
@@ -251,13 +255,13 @@ impl NodeTable {
     /// With its first slot, a primary becomes a target for replica migration if any other primary
     /// has a replica.
     pub(super) fn assign(&mut self, slot: Slot, id: NodeId) {
-        self.unassign(slot);
-        let is_first = self.nodes.get(id).is_some_and(|node| node.slot_count == 0);
-        let wants_replicas = is_first && self.is_replicated(|primary| primary != id);
+        self.take_from_owner(slot);
         let node = self.nodes.get_mut(id).expect("only known nodes own slots");
-        node.role.set(NodeFlags::MIGRATE_TO, wants_replicas || node.has(NodeFlags::MIGRATE_TO));
         node.slots.insert(slot);
         node.slot_count += 1;
+        if node.slot_count == 1 && self.is_replicated(|primary| primary != id) {
+            self.nodes.get_mut(id).expect("found above").role |= NodeFlags::MIGRATE_TO;
+        }
         self.replace_owner(slot, Some(id));
     }
 
@@ -309,7 +313,13 @@ impl NodeTable {
     /// Leaves the slot without an owner. This ends its MIGRATING state, which only an owner can
     /// have.
     pub(super) fn unassign(&mut self, slot: Slot) {
-        if let Some(id) = self.owner_id(slot).and_then(|_| self.replace_owner(slot, None)) {
+        self.take_from_owner(slot);
+        self.replace_owner(slot, None);
+    }
+
+    /// Removes the slot from its owner's entry. The caller restores I2 in the slot map.
+    fn take_from_owner(&mut self, slot: Slot) {
+        if let Some(id) = self.owner_id(slot) {
             let node = self.nodes.get_mut(id).expect("I2: owners are known");
             node.slots.remove(slot);
             node.slot_count -= 1;
