@@ -19,6 +19,9 @@ ALIASES = {"sim": f"{SIMULATORS}::cluster", "sentinel_sim": f"{SIMULATORS}::sent
 CARGO_OPTIONS = ["--features", "--jobs", "--profile", "--target"]
 # A long run gains more from an optimized server than its build loses. A few tests do not.
 OPTIMIZE = "--config=profile.dev.package.redpoll.opt-level=2"
+# As one code unit, the simulators run twice as fast, but each edit rebuilds all of them.
+SIMULATORS_PROFILE = f"--config=profile.dev.package.{SIMULATORS}"
+OPTIMIZE_SIMULATORS = [f"{SIMULATORS_PROFILE}.codegen-units=1", f"{SIMULATORS_PROFILE}.incremental=false"]
 FIRST_TIER_TARGETS = {"--lib", f"--test={INTEGRATION}", "--test=tidy"}
 ALL_TARGETS = {"--lib", "--test=*"}
 
@@ -93,7 +96,7 @@ def builds(targets: set[str], optimizes: bool) -> list[list[str]]:
     """The runs of cargo. The unit tests are never optimized, which would cost more than it saves."""
     if not optimizes or targets == {"--lib"}:
         return [sorted(targets)]
-    optimized = [*sorted(targets - {"--lib"}), OPTIMIZE]
+    optimized = [*sorted(targets - {"--lib"}), *OPTIMIZE_SIMULATORS, OPTIMIZE]
     return [["--lib"], optimized] if "--lib" in targets else [optimized]
 
 
@@ -122,7 +125,7 @@ def parse(arguments: list[str]) -> Options:
     add("--exact", action="store_true", help="NAME is a whole name")
     add("--list", action="store_true", help="only print the names of the tests")
     add("--setup", action="store_true", help="only install, for both tiers")
-    add("--optimize", action="store_true", help="optimize the server, as --all does")
+    add("--optimize", action="store_true", help="optimize the server and simulators, as --all does")
     add("--allow-skips", action="store_true", help="do not fail if a test cannot run here")
     add("--nocapture", "--show-output", action="store_true", help="print every test's output")
     add("--test-threads", type=positive, default=jobs, metavar="N", help=f"at most N at a time ({jobs})")

@@ -12,6 +12,7 @@ mod availability;
 mod boundaries;
 mod checkers;
 mod disk;
+mod enumeration;
 mod failover;
 mod faults;
 mod guarantee;
@@ -31,7 +32,7 @@ use world::{Shape, Tally, World};
 const COVERAGE_SEEDS: u64 = 10;
 
 /// Runs `test` for each selected seed, and reports the seeds that fail.
-fn for_each_seed<T>(test: impl Fn(u64) -> T) -> Vec<T> {
+fn for_each_seed<T: Send>(test: impl Fn(u64) -> T + Sync) -> Vec<T> {
     crate::shared::seeds::run(include_str!("seeds.txt"), test)
 }
 

@@ -31,7 +31,7 @@ pub struct Arrival {
     pub at: Millis,
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Network {
     connections: BTreeMap<u64, Connection>,
     by_link: BTreeMap<LinkId, u64>,

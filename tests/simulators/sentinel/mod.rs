@@ -27,7 +27,7 @@ use world::{Shape, World};
 const COVERAGE_SEEDS: u64 = 20;
 
 /// Runs `test` for each selected seed, and reports the seeds that fail.
-pub fn for_each_seed<T>(test: impl Fn(u64) -> T) -> Vec<T> {
+pub fn for_each_seed<T: Send>(test: impl Fn(u64) -> T + Sync) -> Vec<T> {
     crate::shared::seeds::run(include_str!("seeds.txt"), test)
 }
 

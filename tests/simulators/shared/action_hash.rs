@@ -9,6 +9,7 @@ use std::io::Write;
 use foldhash::quality::FixedState;
 
 /// If `REDPOLL_SIM_HASH` names a file, the end of the run appends `test seed hash` to it.
+#[derive(Clone)]
 pub struct ActionHash {
     seed: u64,
     file: Option<std::ffi::OsString>,

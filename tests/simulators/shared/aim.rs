@@ -92,7 +92,7 @@ impl fmt::Display for Coverage {
     }
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Aim {
     rng: Rng,
     /// The number of faults that may still be aimed.

@@ -1,7 +1,6 @@
 //! Simulated clients. They read, write and delete a few keys, and retry what is not acknowledged.
 
 use std::collections::BTreeMap;
-use std::rc::Rc;
 
 use protocols::base::{Millis, Rng};
 use protocols::shard::{ReadIndex, Tenure};
@@ -32,20 +31,20 @@ pub struct Request {
 }
 
 /// A reply that waits until its log offset is durable.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Deferred {
     request: Request,
     ticket: Ticket,
     node: usize,
-    /// The read index of the process that ran the request.
-    read_index: Rc<ReadIndex>,
+    /// [`Store::restarts`] when the request ran.
+    restarts: u64,
     tenure: Tenure,
     is_linearizable: bool,
     offset: u64,
     since: Millis,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Clients {
     pub history: History,
     keys: Key,
@@ -124,15 +123,14 @@ impl Clients {
             record: store.data.last_record().filter(|_| offset > 0),
             ran_on_incomplete_log: self.history.is_missing_from(key, &store.data),
         });
-        let read_index = Rc::clone(&store.read_index);
-        let tenure = read_index.tenure();
+        let tenure = store.read_index.tenure();
         // `linearizable-reads` is on whenever `min-replicas-to-ack` is.
         let is_linearizable = self.confirms && store.wanted > 0 && matches!(command, Command::Get);
         self.deferred.push(Deferred {
             request,
             ticket,
             node,
-            read_index,
+            restarts: store.restarts,
             tenure,
             is_linearizable,
             offset,
@@ -146,8 +144,8 @@ impl Clients {
         for reply in std::mem::take(&mut self.deferred) {
             let Deferred { request, ticket, node, tenure, offset, since, .. } = reply;
             let is_connected = world.is_up(node)
-                && Rc::ptr_eq(&world.store(node).read_index, &reply.read_index)
-                && !reply.read_index.has_failed(Some(tenure), reply.is_linearizable);
+                && world.store(node).restarts == reply.restarts
+                && !world.store(node).read_index.has_failed(Some(tenure), reply.is_linearizable);
             let is_acknowledged =
                 is_connected && world.is_awake(node) && world.store(node).is_durable(offset);
             if is_acknowledged {

@@ -185,6 +185,7 @@ impl Store {
             reported: data.end(),
             data,
             session: self.session + 1,
+            restarts: self.restarts + 1,
             must_be_intact: self.must_be_intact,
             ..Store::open(me, hard_state, self.wanted, rng)
         };

@@ -39,7 +39,7 @@ pub struct Operation {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ticket(Key, u64);
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct Register {
     /// The values that the key may have before the first open operation. Empty if unknown.
     possible: BTreeSet<Option<Value>>,
@@ -49,7 +49,7 @@ struct Register {
     acknowledged: Option<RecordId>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct History {
     registers: BTreeMap<Key, Register>,
     count: u64,

@@ -11,6 +11,7 @@ pub mod log;
 pub mod replication;
 pub mod seeds;
 pub mod store;
+pub mod workers;
 
 use protocols::base::{Millis, Rng};
 

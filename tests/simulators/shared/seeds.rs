@@ -2,41 +2,52 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+use super::workers::{self, number};
+
 /// The last seed of a default run.
 const DEFAULT_SEEDS: u64 = 100;
 
 /// Runs `test` for each selected seed: by default those in `recorded`, and 1 to 100. It
 /// continues after a failure, and then fails with the list of failed seeds.
-pub fn run<T>(recorded: &str, test: impl Fn(u64) -> T) -> Vec<T> {
+pub fn run<T: Send>(recorded: &str, test: impl Fn(u64) -> T + Sync) -> Vec<T> {
     run_up_to(DEFAULT_SEEDS, recorded, test)
 }
 
 /// As [`run`], for a test whose default run ends with the seed `last`.
-pub fn run_up_to<T>(last: u64, recorded: &str, test: impl Fn(u64) -> T) -> Vec<T> {
-    if std::env::var_os("REDPOLL_SIM_LOG").is_some() {
-        let log = tracing_subscriber::fmt().with_max_level(tracing::Level::DEBUG);
-        drop(log.without_time().with_ansi(false).with_target(false).with_test_writer().try_init());
-    }
+pub fn run_up_to<T: Send>(last: u64, recorded: &str, test: impl Fn(u64) -> T + Sync) -> Vec<T> {
+    let seeds = selected(last, recorded);
+    let attempt = |&seed: &u64| {
+        catch_unwind(AssertUnwindSafe(|| test(seed))).map_err(|_| {
+            eprintln!("failed: replay with REDPOLL_SIM_SEED={seed}");
+            seed
+        })
+    };
+    let outcomes = workers::run(|mut worker| {
+        seeds.iter().filter(|_| worker.claims_next()).map(attempt).collect::<Vec<_>>()
+    });
     let mut results = Vec::new();
     let mut failed = Vec::new();
-    for seed in selected(last, recorded) {
-        match catch_unwind(AssertUnwindSafe(|| test(seed))) {
+    for outcome in outcomes.into_iter().flatten() {
+        match outcome {
             Ok(result) => results.push(result),
-            Err(_) => {
-                eprintln!("failed: replay with REDPOLL_SIM_SEED={seed}");
-                failed.push(seed);
-            }
+            Err(seed) => failed.push(seed),
         }
     }
     assert!(failed.is_empty(), "{} seeds passed; failed: {failed:?}", results.len());
     results
 }
 
+/// Prints the nodes' logs from now on, if `REDPOLL_SIM_LOG` is set.
+pub fn log_if_wanted() {
+    if std::env::var_os("REDPOLL_SIM_LOG").is_some() {
+        let log = tracing_subscriber::fmt().with_max_level(tracing::Level::DEBUG);
+        drop(log.without_time().with_ansi(false).with_target(false).with_test_writer().try_init());
+    }
+}
+
 fn selected(last: u64, recorded: &str) -> Vec<u64> {
-    let number = |name: &str| std::env::var(name).ok().map(|text| text.parse::<u64>());
-    let count = number("REDPOLL_SIM_SEEDS").map(|count| count.expect("a number"));
+    let count = number("REDPOLL_SIM_SEEDS");
     if let Some(first) = number("REDPOLL_SIM_SEED") {
-        let first = first.expect("REDPOLL_SIM_SEED is a number");
         return (first..first + count.unwrap_or(1)).collect();
     }
     let recorded = recorded.lines().filter(|line| !line.starts_with('#'));

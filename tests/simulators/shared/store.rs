@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
-use std::rc::Rc;
 
 use protocols::base::{Millis, NodeId, Rng};
 use protocols::shard::{
@@ -44,8 +43,9 @@ pub struct Store {
     pub arriving: Vec<Acknowledgement>,
     /// The offset that each replica has acknowledged in this session.
     pub acknowledged: BTreeMap<usize, u64>,
-    /// The read index of this process. A restart replaces it, which invalidates deferred replies.
-    pub read_index: Rc<ReadIndex>,
+    /// The number of restarts. A deferred reply ends with its process.
+    pub restarts: u64,
+    pub read_index: ReadIndex,
     /// The offset up to which appended entries have been reported as protocol steps.
     pub reported: u64,
     /// The highest version of the shard protocol that the process speaks.
@@ -102,7 +102,8 @@ impl Store {
             connect_at: Millis::ZERO,
             arriving: Vec::new(),
             acknowledged: BTreeMap::new(),
-            read_index: Rc::default(),
+            restarts: 0,
+            read_index: ReadIndex::default(),
             reported: 0,
             version: VERSION,
             installed: VERSION,

@@ -36,6 +36,7 @@ pub fn keys_of_shard(shard: usize, with_slots: usize) -> Vec<Key> {
 }
 
 /// The state of the data plane that belongs to no node.
+#[derive(Clone)]
 pub struct DataPlane {
     pub clients: Clients,
     pub timing: Timing,
@@ -64,6 +65,7 @@ pub struct DataPlane {
 }
 
 /// A request that got an ASK redirect.
+#[derive(Clone)]
 struct Redirected {
     request: Request,
     /// The source, its session, and the offset whose commit confirms the redirect.
@@ -162,6 +164,7 @@ impl Deployment for World {
             return;
         }
         self.note(format!("node {node}: {step}"));
+        self.record(node, step);
         if let Some((fault, delay)) = self.aim.reach(step) {
             self.schedule(delay, Event::Strike { node, fault });
         }

@@ -10,6 +10,7 @@ use super::saving::Save;
 use crate::cluster::network::End;
 use crate::shared::aim::Fault;
 
+#[derive(Clone)]
 pub(super) enum Event {
     Tick {
         node: usize,

@@ -37,7 +37,7 @@ pub enum Packet {
 }
 
 /// A migration's link. Each direction delivers messages in order.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Link {
     job: JobId,
     /// Each end is a node and its incarnation.
@@ -47,7 +47,7 @@ struct Link {
     packets: [VecDeque<Packet>; 2],
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Migrations {
     /// Whether an operator starts atomic slot migrations and clients write to the slots.
     pub is_on: bool,

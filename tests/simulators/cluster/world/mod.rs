@@ -55,6 +55,7 @@ const CHECK_EVERY: u64 = 3000;
 /// The number of recent events shown in a failure report.
 const TRACE_LEN: usize = 150;
 
+#[derive(Clone)]
 pub struct SimNode {
     pub machine: Option<Machine>,
     pub disk: Disk,
@@ -120,6 +121,7 @@ pub struct Tally {
     pub keys_written: u64,
 }
 
+#[derive(Clone)]
 pub struct World {
     pub rng: Rng,
     pub now: Millis,
@@ -136,6 +138,8 @@ pub struct World {
     pub migrations: Migrations,
     pub plane: DataPlane,
     pub aim: Aim,
+    /// If the run records its protocol steps: those not yet collected, each with its node.
+    pub journal: Option<Vec<(usize, String)>>,
     hash: ActionHash,
     /// What the test has drawn for this run, for the failure report.
     pub plan: String,
@@ -182,6 +186,7 @@ impl World {
             migrations: Migrations::default(),
             plane: DataPlane::new(),
             aim: Aim::new(seed),
+            journal: None,
             hash: ActionHash::new(seed),
             plan: String::new(),
             settings,
@@ -289,15 +294,26 @@ impl World {
 
     pub fn run(&mut self, span: Millis) {
         let end = self.now + span;
-        while let Some((&(at, _), _)) = self.events.first_key_value() {
-            if at > end {
-                break;
-            }
-            let (_, event) = self.events.pop_first().expect("looked at above");
-            self.now = self.now.max(at);
-            self.happen(event);
+        while self.run_event(end) {}
+    }
+
+    /// Runs the next event. If none is due by `end`, advances the clock to `end` and returns false.
+    pub fn run_event(&mut self, end: Millis) -> bool {
+        let Some(next) = self.events.first_entry().filter(|next| next.key().0 <= end) else {
+            self.now = self.now.max(end);
+            return false;
+        };
+        let ((at, _), event) = next.remove_entry();
+        self.now = self.now.max(at);
+        self.happen(event);
+        true
+    }
+
+    /// Records a protocol step, if the run has a journal.
+    fn record(&mut self, node: usize, step: impl std::fmt::Display) {
+        if let Some(journal) = &mut self.journal {
+            journal.push((node, step.to_string()));
         }
-        self.now = self.now.max(end);
     }
 
     /// Runs until `done`, which is checked every 100 ms. Fails if that takes longer than `limit`.

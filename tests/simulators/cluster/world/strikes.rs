@@ -1,7 +1,5 @@
 //! The faults of [`Fault`] in a cluster, and clean shutdowns.
 
-use std::collections::BTreeSet;
-
 use protocols::base::Millis;
 use protocols::cluster::Admin;
 use protocols::cluster::admin::Failover;
@@ -82,11 +80,15 @@ impl World {
 
     /// Partitions `group` from the other nodes of `all` for `span`.
     fn separate(&mut self, group: &[usize], all: &[usize], span: Millis) {
-        let group: BTreeSet<usize> = group.iter().copied().collect();
+        self.cut_off(group, all);
+        self.schedule(span, Event::HealPartition);
+    }
+
+    /// Partitions `group` from the other nodes of `all`, until the network is healed.
+    pub(super) fn cut_off(&mut self, group: &[usize], all: &[usize]) {
         for other in all.iter().filter(|other| !group.contains(other)) {
             group.iter().for_each(|node| self.network.cut_pair(*node, *other));
         }
-        self.schedule(span, Event::HealPartition);
     }
 
     /// Starts a clean shutdown. The node restarts `downtime` after it has exited.

@@ -7,7 +7,7 @@ use protocols::cluster::frame::{Body, Frame};
 use protocols::cluster::link::{LinkId, Opened};
 
 use super::{Event, World};
-use crate::cluster::checkers::Violation;
+use crate::cluster::checkers::{Violation, announce_saved};
 use crate::cluster::network::End;
 use crate::shared::Deployment;
 use crate::shared::aim::variant;
@@ -25,6 +25,7 @@ impl World {
             .epochs
             .see(&decoded, epoch)
             .and_then(|()| self.checkers.votes.see(&decoded, receiver, vote))
+            .and_then(|()| announce_saved(&decoded, self.nodes[node].disk.claims()))
             .and_then(|()| match self.keeps_data {
                 0 => self.checkers.owners.see(&decoded),
                 _ => Ok(()), // TAKEOVER takes an epoch without consensus
@@ -49,13 +50,12 @@ impl World {
     /// Reports a frame as a protocol step, unless it is routine.
     fn reach_frame(&mut self, node: usize, body: &Body) {
         let name = match body {
+            Body::Heartbeat(..) => return,
             Body::ShardMessage(message) => variant(&message.kind),
             Body::Transfer(message) => format!("transfer {}", variant(message)),
             other => variant(other),
         };
-        if !["Ping", "Pong", "Meet", "Heartbeat"].contains(&name.as_str()) {
-            self.reach(node, &format!("sent {name}"));
-        }
+        self.reach(node, &format!("sent {name}"));
     }
 
     fn violated(&self, node: usize, violation: &Violation) -> ! {

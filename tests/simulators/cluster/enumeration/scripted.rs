@@ -1,0 +1,84 @@
+//! Named cases of faults that were fixed, and tests of the enumeration itself.
+
+use super::scenario::{Change, Preset, Scenario};
+use super::trial::{Trial, replay};
+use crate::cluster::boundaries::violation;
+use crate::cluster::world::fleet::Mishap;
+
+/// The cluster must reach its shape without an operator.
+fn recovers(case: &str) {
+    assert_eq!(replay(case), None, "{case}");
+}
+
+#[test]
+fn a_source_takes_back_the_slots_that_it_granted_to_a_lost_shard() {
+    recovers("Cache Shrinking; LostShard of actor at migration: Close #1");
+}
+
+#[test]
+fn a_cache_recovers_from_losing_the_target_of_a_first_slot() {
+    recovers("Cache Forming; LostDisk of actor at appended CLUSTER SYNCSLOTS FINISH #1");
+}
+
+#[test]
+fn a_forgotten_heir_does_not_serve_beside_its_successor() {
+    recovers("Cache GivingUp; Absence of actor at took GiveUp #1");
+}
+
+#[test]
+fn a_cache_serves_without_half_of_its_primaries_during_a_migration() {
+    recovers("Cache Shrinking; ZoneOutage of actor at export: Grant #1");
+}
+
+#[test]
+fn a_new_shard_recovers_from_a_power_cut_while_its_guarantee_starts() {
+    recovers("Durable Forming; PowerCut of actor at applied starting entry #1");
+    recovers("Durable Splitting; PowerCut of actor at applied starting entry #1");
+}
+
+#[test]
+fn a_replica_rejoins_after_its_drained_shard_was_reset() {
+    recovers("Durable Shrinking; ZoneOutage of actor at migration: Close #1");
+}
+
+/// A durable cluster of one shard that has begun to grow, and has just met a fault.
+fn growing_with(mishap: Mishap) -> Trial {
+    let mut trial = Trial::new(Scenario { preset: Preset::Durable, change: Change::Growing });
+    let points = trial.next_points().expect("the run has steps");
+    let injection = trial.injections(&points[0]).into_iter().find(|it| it.mishap == mishap);
+    trial.inject(&injection.expect("every fault is tried"));
+    trial
+}
+
+#[test]
+fn a_fork_runs_as_its_original_does() {
+    let original = growing_with(Mishap::Kill);
+    let ends = [original.clone(), original].map(|mut trial| {
+        while trial.next_points().is_some() {}
+        (trial.fleet.world.fingerprint(), trial.fleet.world.plane.clients.history.checked)
+    });
+    assert_eq!(ends[0], ends[1]);
+}
+
+#[test]
+fn a_case_whose_step_is_not_reached_fails() {
+    let report = violation(|| drop(replay("Durable Forming; Kill of actor at took Found #2")));
+    assert!(report.contains("not reached"), "{report}");
+}
+
+#[test]
+fn an_outage_under_a_tolerated_fault_is_found() {
+    let mut trial = growing_with(Mishap::Isolate);
+    trial.fleet.suffer(Mishap::SplitShard, 0);
+    trial.fleet.suffer(Mishap::SplitShard, 1);
+    let report = violation(|| drop(trial.finish()));
+    assert!(report.contains("while the fault lasts"), "{report}");
+}
+
+#[test]
+fn a_cluster_that_is_blocked_after_a_harmless_fault_is_found() {
+    let mut trial = growing_with(Mishap::Kill);
+    (0..2).for_each(|node| trial.fleet.wipe(node, false));
+    let report = violation(|| drop(trial.finish()));
+    assert!(report.contains("although no disk is lost"), "{report}");
+}
