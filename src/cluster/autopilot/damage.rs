@@ -51,7 +51,7 @@ fn missing_primary(shard: &Shard<'_>) -> Option<String> {
 
 fn missing_quorum(shard: &Shard<'_>) -> Option<String> {
     let primary = shard.primary.live?;
-    if !primary.lacks_quorum() || shard.is_unused() {
+    if !primary.lacks_quorum() || shard.is_empty() {
         return None;
     }
     Some(format!("in the shard of {}, {}", shard.name(), primary.shard_problem()?))

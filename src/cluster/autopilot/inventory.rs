@@ -114,8 +114,14 @@ impl<'a> Shard<'a> {
         self.is_redundant && self.is_broken()
     }
 
-    /// Whether the shard has no slots or keys, and is not about to get any.
+    /// Whether the shard is empty, and no other depends on it. Unless steady primaries serve all
+    /// slots, a group may owe a source the decision about a grant.
     pub fn is_unused(&self) -> bool {
+        self.is_empty() && (self.is_redundant || self.live().all(|node| node.group().is_none()))
+    }
+
+    /// Whether the shard has no slots or keys, and is not about to get any.
+    pub fn is_empty(&self) -> bool {
         let mut holders = self.live().filter(|node| node.is_migrating || node.local.has_keys);
         !self.has_slots() && holders.all(|node| node.me.is_replica && self.is_disposable())
     }
@@ -279,11 +285,11 @@ fn sort_key(name: &str) -> Vec<(usize, Vec<u8>)> {
 
 /// The shards, in the order of their primaries' names.
 fn shards<'a>(members: &[Member<'a>]) -> Vec<Shard<'a>> {
-    let by_id: BTreeMap<_, _> = members.iter().map(|it| (it.entry.id, it.entry)).collect();
+    let by_id: BTreeMap<_, _> = members.iter().map(|it| (it.entry.id, it)).collect();
     let mut by_head: BTreeMap<NodeId, Vec<Member<'a>>> = BTreeMap::new();
     let mut served = 0;
     for member in members {
-        by_head.entry(head(member.entry, &by_id)).or_default().push(*member);
+        by_head.entry(head(member, &by_id)).or_default().push(*member);
         if member.live.is_some_and(Status::is_steady) {
             served += member.entry.slot_count();
         }
@@ -299,11 +305,15 @@ fn shards<'a>(members: &[Member<'a>]) -> Vec<Shard<'a>> {
     shards
 }
 
-/// The primary at the end of a node's chain of primaries, or the node itself if there is none.
-/// After a failover, a replica may still name the former primary.
-fn head(node: &Entry, by_id: &BTreeMap<NodeId, &Entry>) -> NodeId {
-    let chain = std::iter::successors(Some(node), |it| Some(*by_id.get(&it.primary?)?));
-    chain.take(by_id.len()).find(|it| !it.is_replica).unwrap_or(node).id
+/// The primary at the end of a node's chain of primaries. After a failover, a replica may still
+/// name the former primary. A node is its own head if the chain has no end, or if its primary has
+/// become a replica in another group.
+fn head(node: &Member<'_>, by_id: &BTreeMap<NodeId, &Member<'_>>) -> NodeId {
+    let chain = std::iter::successors(Some(node), |it| Some(*by_id.get(&it.entry.primary?)?));
+    let end = chain.take(by_id.len()).find(|it| !it.entry.is_replica).unwrap_or(node);
+    let is_left_behind = node.entry.primary != Some(end.entry.id)
+        && node.live.zip(end.live).is_some_and(|(node, end)| node.is_outside_group_of(end));
+    if is_left_behind { node.entry.id } else { end.entry.id }
 }
 
 /// Removes and returns the shards that the cluster is to have: those that need the fewest changes.

@@ -97,12 +97,19 @@ pub(super) fn reattach_replica(inventory: &Inventory<'_>) -> Option<Plan> {
     None
 }
 
-/// Whether a replica may drop its data: it has no keys, or its own group continues without it. That
-/// group's leader has every write that the group has acknowledged.
+/// Whether a replica may drop its data: it has no keys, or no shard needs them.
 fn is_dispensable(inventory: &Inventory<'_>, node: &Status) -> bool {
-    let has_leader = node.group().is_some()
-        && inventory.live().any(|other| other.is_leader() && other.group() == node.group());
-    !node.local.has_keys || (has_leader && !inventory.is_listed_by_owner(node))
+    let is_superseded = inventory.live().any(|other| supersedes(other, node))
+        && !inventory.owners().any(|shard| shard.primary.live.is_none_or(Status::lacks_quorum));
+    !node.local.has_keys || (is_superseded && !inventory.is_listed_by_owner(node))
+}
+
+/// Whether `leader` leads the replica's own group, and so has every acknowledged write. Or it is
+/// the replica's primary and has left that group, which a primary does only without slots.
+fn supersedes(leader: &Status, replica: &Status) -> bool {
+    let Some(group) = replica.group() else { return false };
+    let has_left = replica.me.primary == Some(leader.me.id) && leader.former_groups.contains(group);
+    leader.is_leader() && (leader.group() == Some(group) || has_left)
 }
 
 /// Takes a replica from a shard with too many, for a shard with too few or for a new one.

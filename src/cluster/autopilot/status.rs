@@ -101,11 +101,11 @@ impl Entry {
     }
 }
 
-/// Whether the target of a grant has not answered in time. A source without a lease does not time
-/// its grants out, so a failing target counts too.
-fn is_overdue(machine: &Machine, job: &Job) -> bool {
-    let is_failing = machine.table().get(job.target).is_some_and(|it| it.has(NodeFlags::FAILING));
-    job.stage == Stage::Unsettled || (job.stage == Stage::Granted && is_failing)
+/// Whether a source cannot end a grant by itself: the target has not answered in time, or the
+/// source lacks the lease that it needs to take the slots back.
+fn is_stalled(machine: &Machine, job: &Job, now: Millis) -> bool {
+    let is_granted = job.stage == Stage::Granted && !job.is_import();
+    job.stage == Stage::Unsettled || (is_granted && now >= machine.lease())
 }
 
 /// The first and last slot of each range.
@@ -225,9 +225,11 @@ pub struct Status {
     pub is_down: bool,
     pub is_in_manual_failover: bool,
     pub membership: Option<Membership>,
+    /// The IDs of the groups that this node has left.
+    pub former_groups: BTreeSet<String>,
     /// An atomic migration from or to this node is unfinished.
     pub is_migrating: bool,
-    /// Each unfinished migration has granted its slots, and the target has not answered in time.
+    /// Each unfinished migration has granted its slots, and this source cannot end it by itself.
     pub awaits_target: bool,
     /// Why the latest migration has failed.
     pub migration_failure: Option<String>,
@@ -241,6 +243,7 @@ impl Status {
     pub fn of(machine: &Machine, local: Local, now: Millis) -> Status {
         let table = machine.table();
         let jobs = machine.jobs();
+        let former = &machine.shard_hard_state().group.former;
         let others = table.iter().filter(|node| !node.is_me() && !node.is_handshake());
         let failed = jobs.iter().next().filter(|job| job.stage == Stage::Failed);
         let unfinished = || jobs.iter().filter(|job| !job.stage.is_over());
@@ -259,8 +262,9 @@ impl Status {
             is_down: !machine.is_ok(),
             is_in_manual_failover: machine.is_in_manual_failover(),
             membership: machine.shard_report().map(Membership::of),
+            former_groups: former.iter().map(|group| group.id.to_string()).collect(),
             is_migrating,
-            awaits_target: is_migrating && unfinished().all(|job| is_overdue(machine, job)),
+            awaits_target: is_migrating && unfinished().all(|job| is_stalled(machine, job, now)),
             migration_failure: failed.map(|job| job.message.clone()),
             has_open_slots: table.me().is_primary()
                 && !(table.open().migrating.is_empty()
@@ -385,6 +389,11 @@ impl Status {
 
     pub(super) fn group(&self) -> Option<&str> {
         self.membership.as_ref()?.group.as_deref()
+    }
+
+    /// Whether this node is in a group, and `other` is not in it.
+    pub(super) fn is_outside_group_of(&self, other: &Status) -> bool {
+        self.group().is_some() && self.group() != other.group()
     }
 
     pub(super) fn shard_problem(&self) -> Option<&str> {

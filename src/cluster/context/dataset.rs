@@ -45,6 +45,17 @@ impl Dataset {
         };
     }
 
+    /// Keeps the stream up to `offset` from counting as progress. A replica in a minority may be
+    /// following a primary that the majority has replaced.
+    pub fn discount(&mut self, offset: u64) {
+        self.progress = self.progress.map(|(_, at)| (offset, at));
+    }
+
+    /// Records that a demoted primary's data may be of any age, until it has synced.
+    pub fn forget_progress(&mut self) {
+        self.progress = None;
+    }
+
     /// The time since the stream's latest progress.
     fn stalled_for(&self, now: Millis) -> Millis {
         self.progress.map_or(Millis::MAX, |(_, at)| now.since(at))

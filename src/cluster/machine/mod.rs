@@ -69,7 +69,7 @@ use super::ownership::{ByEpoch, ByLog};
 use super::settings::Settings;
 use super::shard_bridge::{self, Bridge};
 use super::topology::nodes_conf::Saved;
-use super::topology::{ImportStates, NodeTable};
+use super::topology::{ImportStates, NodeTable, State, Why};
 use crate::base::{Epoch, Millis, NodeId, ReplId, Rng, SlotSet};
 use crate::shard::HardState;
 
@@ -246,6 +246,9 @@ impl Machine {
     /// CLUSTER SLOTS, so a replica that has dropped its data tells them at once.
     fn record_replication(&mut self, offset: u64, data_age: Millis) {
         let before = self.cx.table.me().gossip.replication_offset;
+        if self.cx.state() == State::Down(Why::Minority) {
+            self.cx.dataset.discount(offset);
+        }
         self.cx.dataset.record(self.cx.now, offset, data_age, self.cx.settings.node_timeout);
         // In a cache, 0 tells a restarted primary that this replica is empty. But a full sync from
         // an idle primary can end at that offset.

@@ -20,6 +20,9 @@ impl Machine {
         info!(primary = %primary, "reconfiguring this node as a replica");
         let old_data = self.judge_old_data(primary);
         self.cx.dataset.had_keys &= old_data == OldData::SameShard;
+        if self.cx.table.me().is_primary() {
+            self.cx.dataset.forget_progress();
+        }
         // Keep the slot migration state if this node stays in the same shard.
         if !self.cx.table.shares_shard(me, primary) {
             open_slots::close_all(&mut self.cx);

@@ -355,7 +355,9 @@ impl Bus {
     fn report_replication(&mut self, now: Millis) {
         let Some(server) = &self.server else { return };
         let role = server.replication.lock();
-        let data_age = role.upstream.as_ref().map_or(Millis::ZERO, |link| link.data_age(now));
+        // The replication thread may not have performed a demotion yet.
+        let unlinked = if self.machine.table().me().is_replica() { Millis::MAX } else { Millis::ZERO };
+        let data_age = role.upstream.as_ref().map_or(unlinked, |link| link.data_age(now));
         // While a replica loads a full sync, and after a load has failed, the log still ends at the
         // offset of data that it does not serve.
         let is_loading = server.conditions.load().contains(Condition::LOADING);

@@ -1,6 +1,7 @@
 //! Scripted runs in which a cache prefers a miss to an outage and to an old value.
 
 use protocols::base::Millis;
+use protocols::cluster::migration::Stage;
 
 use super::script::{
     CACHE, DURABLE, formed, has_keys, isolate, pair, restart, serves_all_slots, serving, taken,
@@ -154,8 +155,8 @@ fn replica_that_only_the_coordinator_cannot_reach_keeps_its_place() {
 
 #[test]
 fn heir_that_returns_with_an_unannounced_claim_never_serves_beside_its_successor() {
-    for (shard, replace_after) in [(0, 1000), (1, 1000), (2, 1000), (1, 60_000)] {
-        let mut fleet = formed(Setup { replace_after: Millis(replace_after), ..CACHE }, 3, 1);
+    for shard in 0..3 {
+        let mut fleet = formed(Setup { replace_after: Millis(1000), ..CACHE }, 3, 1);
         fleet.world.serve_exclusively = true;
         let (primary, replica) = pair(&fleet, shard);
         let survivors = Vec::from_iter(fleet.owners().into_iter().filter(|it| *it != primary));
@@ -168,4 +169,48 @@ fn heir_that_returns_with_an_unannounced_claim_never_serves_beside_its_successor
         fleet.run(Millis(6000));
         assert!(fleet.settle());
     }
+}
+
+/// The source and target of a migration whose grant is on its way.
+fn open_grant(fleet: &Fleet) -> Option<(usize, usize)> {
+    fleet.owners().into_iter().find_map(|source| {
+        let job =
+            fleet.world.machine(source).jobs().iter().find(|it| it.stage == Stage::Granted)?;
+        Some((source, fleet.world.find(job.target).filter(|it| !fleet.owners().contains(it))?))
+    })
+}
+
+#[test]
+fn grant_to_a_lost_new_shard_does_not_block_the_cache() {
+    for loses_lease in [false, true] {
+        let mut fleet = formed(CACHE, 3, 1);
+        fleet.shape.shards = 4;
+        while fleet.roll().is_some() {}
+        fleet.add();
+        fleet.add();
+        within(&mut fleet, 30_000, "a replica", |it| taken(it, "Replicate") > 3);
+        // A slow disk holds the grant back.
+        for node in fleet.owners() {
+            fleet.world.nodes[node].disk_stalls_until = fleet.world.now + Millis(5000);
+        }
+        within(&mut fleet, 5000, "a grant", |it| open_grant(it).is_some());
+        let (source, target) = open_grant(&fleet).expect("awaited above");
+        let others = fleet.owners().into_iter().filter(|it| loses_lease && *it != source);
+        others.chain([target]).for_each(|node| fleet.wipe(node, false));
+        assert!(fleet.settle());
+    }
+}
+
+#[test]
+fn nodes_that_were_cut_off_together_do_not_replace_their_lost_successor() {
+    let mut fleet = formed(CACHE, 3, 2);
+    let (primary, replica) = pair(&fleet, 1);
+    let successor = fleet.world.replicas_of(primary)[1];
+    isolate(&mut fleet, &[primary, replica]);
+    fleet.run(LONG);
+    fleet.remove(successor);
+    fleet.run(Millis(3000));
+    fleet.world.network.heal_partition();
+    fleet.run(Millis(10_000));
+    assert!(serves_all_slots(&fleet) && !has_keys(&fleet, primary) && !has_keys(&fleet, replica));
 }

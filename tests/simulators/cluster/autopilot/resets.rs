@@ -1,5 +1,8 @@
 //! Scripted runs in which nodes without data start again, instead of blocking the cluster.
 
+use protocols::base::Millis;
+use protocols::cluster::autopilot::Step;
+
 use super::script::{DURABLE, PERSISTENT, formed, started, taken, within};
 use crate::cluster::world::fleet::{Fleet, Setup};
 use crate::shared::files::Persistence;
@@ -63,4 +66,44 @@ fn founding_shard_that_loses_its_quorum_starts_a_new_group() {
     fleet.present().into_iter().for_each(|node| fleet.world.crash(node));
     assert!(fleet.settle() && taken(&fleet, "ForceLead") > 0);
     fleet.check_rest();
+}
+
+#[test]
+fn replica_that_has_missed_the_reset_of_its_shard_joins_again() {
+    for (shards, replicas) in [(1, 5), (2, 2)] {
+        let mut fleet = formed(Setup { replace_after: Millis(1000), ..DURABLE }, 2, 2);
+        let reshape = |fleet: &mut Fleet, shards, replicas| {
+            (fleet.shape.shards, fleet.shape.replicas) = (shards, replicas);
+            while fleet.roll().is_some() {}
+        };
+        let owners = fleet.owners();
+        reshape(&mut fleet, 1, 1);
+        within(&mut fleet, 60_000, "a shard is drained", |it| it.owners().len() == 1);
+        let primary = owners.into_iter().find(|it| !fleet.owners().contains(it)).expect("drained");
+        let members = fleet.world.replicas_of(primary);
+        members.iter().for_each(|node| fleet.world.crash(*node));
+        fleet.run(Millis(3000));
+        fleet.take_step(primary, &Step::Reset).expect("it has no data");
+        fleet.remove(members[0]);
+        fleet.add();
+        fleet.add();
+        reshape(&mut fleet, shards, replicas);
+        fleet.run(Millis(15_000));
+        assert!(fleet.settle());
+    }
+}
+
+#[test]
+fn shard_that_owes_a_decision_is_not_taken_apart() {
+    let mut fleet = started(DURABLE, 2, 2);
+    let has_released = |fleet: &Fleet| {
+        let mut logs =
+            fleet.owners().into_iter().filter_map(|it| fleet.world.machine(it).slot_state());
+        logs.any(|log| !log.releases.is_empty())
+    };
+    within(&mut fleet, 30_000, "a grant", has_released);
+    let shard = new_shard(&fleet).expect("the target");
+    shard[1..].iter().for_each(|node| fleet.wipe(*node, false));
+    assert!(!fleet.settle() && fleet.reason(shard[0]).contains("has granted slots"));
+    assert_eq!(taken(&fleet, "Reset"), 0);
 }

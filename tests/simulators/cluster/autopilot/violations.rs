@@ -179,8 +179,10 @@ fn a_leader_that_drops_a_wrongly_forgotten_member_is_found() {
 fn primaries_that_stay_in_one_zone_are_found() {
     let mut fleet = script::formed(script::CACHE, 3, 1);
     let (primary, replica) = script::pair(&fleet, 0);
-    // The former primary refuses the failover that would spread the primaries again.
-    fleet.world.restart_with(primary, |settings| settings.replica_no_failover = true);
+    // The replicas refuse the failovers that would spread the primaries again.
+    for node in [script::pair(&fleet, 1).1, script::pair(&fleet, 2).1, primary] {
+        fleet.world.restart_with(node, |settings| settings.replica_no_failover = true);
+    }
     script::within(&mut fleet, 5000, "a failover", |it| it.owners().contains(&replica));
     let report = violation(|| assert!(fleet.settle()));
     assert!(report.contains("not spread over the zones"), "{report}");
