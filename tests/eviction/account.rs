@@ -136,23 +136,24 @@ fn nodes_do_not_wait_for_each_others_room() {
     let pieces = |count| Value::Array(vec![bulk(&value()[..16_000]); count]);
     let mget = |keys: &[&str]| encode(&[vec!["MGET"], keys.repeat(64)].concat());
     let keys = ["{b}small", "{c}small", "{a}small"];
-    for is_merged in [true, false] {
-        // Each gateway's clients read from both other nodes, in both orders.
+    let half = &value()[..VALUE_LEN / 2];
+    for case in ["merged", "pipelined", "split"] {
+        // Each gateway's clients use both other nodes, in both orders.
         std::thread::scope(|scope| {
             for (at, node) in cache.nodes.iter().enumerate() {
                 for order in [[1, 2], [2, 1]] {
                     let keys = order.map(|offset| keys[(at + offset) % keys.len()]);
-                    let (requests, replies) = match is_merged {
-                        true => (mget(&keys), vec![pieces(128)]),
-                        false => (keys.map(|key| mget(&[key])).concat(), vec![pieces(64); 2]),
+                    let (requests, replies) = match case {
+                        "merged" => (mget(&keys), vec![pieces(128)]),
+                        "pipelined" => (keys.map(|key| mget(&[key])).concat(), vec![pieces(64); 2]),
+                        _ => (encode(&["MSET", keys[0], half, keys[1], half]), vec![ok()]),
                     };
                     let mut clients = connect(gateway::port(node), CLIENTS / 4);
-                    clients.iter_mut().for_each(|it| it.send(&requests).expect("sent"));
-                    scope.spawn(move || exchange(&mut clients, b"", &replies));
+                    scope.spawn(move || exchange(&mut clients, &requests, &replies));
                 }
             }
         });
-        cache.check_peaks(&format!("merged: {is_merged}"));
+        cache.check_peaks(case);
     }
 }
 

@@ -220,9 +220,9 @@ impl<T: Default> Router<T> {
             || self.awaits(at)
     }
 
-    /// The oldest unanswered request, as its round's start and its first part.
+    /// The oldest unanswered request, as its round's start and its first part, unless it blocks.
     pub fn oldest_request(&self) -> Option<(Millis, usize)> {
-        let is_open = self.is_busy() && !self.round.is_done();
+        let is_open = self.is_busy() && !self.round.is_done() && !self.is_blocked();
         is_open.then(|| (self.round.began, self.round.oldest_parts().start))
     }
 

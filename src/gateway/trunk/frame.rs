@@ -19,8 +19,8 @@ pub enum Kind {
     /// The gateway opens a link. The payload is the client's login.
     Open = 1,
     Data,
-    /// The link's sender may send as many further bytes as the length says. From the gateway, zero is
-    /// a [reminder](super::memory), which release 0.3.0 ignores.
+    /// The link's sender may send as many further bytes as the length says. From the gateway, zero
+    /// is a [reminder](super::memory), which release 0.3.0 ignores.
     Credit,
     /// Ends a link, after its data.
     Close,

@@ -71,6 +71,9 @@ impl Trunk {
             return;
         }
         link.is_awaited = true;
+        if link.credit < WINDOW {
+            link.waker.wake_by_ref(); // its window has grown
+        }
         let credit = std::mem::take(&mut link.uncredited);
         if credit > 0 {
             self.output.begin(Kind::Credit, id, credit);

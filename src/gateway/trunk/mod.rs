@@ -249,6 +249,9 @@ impl Trunk {
             Kind::Credit if header.len == 0 && self.side == Side::Node => {
                 link.has_reminder = true;
                 link.is_awaited = link.credit == WINDOW;
+                if !link.is_awaited {
+                    return Ok(());
+                }
             }
             Kind::Credit if header.len <= WINDOW - link.credit => link.credit += header.len,
             Kind::Close => link.end = Some(End::Closed),
@@ -409,6 +412,8 @@ impl Trunk {
             return Poll::Ready(Err(end.clone()));
         }
         link.waker.clone_from(waker);
+        // Others wait for an awaited link, so it has the whole window.
+        let withheld = if link.is_awaited { 0 } else { withheld };
         let wanted: usize = slices.iter().map(|slice| slice.len()).sum();
         let mut len = wanted.min(link.credit.saturating_sub(withheld)).min(PAYLOAD_MAX);
         match link.turn {

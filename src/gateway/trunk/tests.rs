@@ -242,6 +242,9 @@ fn link_is_awaited_only_while_the_gateway_has_read_all_its_output() {
     gateway.await_reply(id);
     gateway.report_delay(id);
     assert!(gateway.output().is_empty());
-    write(&mut node);
-    assert!(!node.is_awaited(id));
+    gateway.set_window(4096);
+    send(&mut gateway, &mut node);
+    let reply = [IoSlice::new(&[0; 10_000])];
+    assert_eq!(node.write(id, &reply, Waker::noop()), Poll::Ready(Ok(10_000)));
+    assert!(!node.is_awaited(id) && node.write(id, &reply, Waker::noop()).is_pending());
 }

@@ -117,6 +117,11 @@ impl Account {
         self.capacity.store(capacity.map_or(0, |bytes| bytes.max(1)), Relaxed);
         self.clients.store(super::ClientShared::existing(), Relaxed);
         let balance = self.balance();
+        // Each lapse admits more work. That is needless while begun work is being finished.
+        let is_finishing = [&self.awaited, &self.precedence].iter().any(|it| it.lock().is_busy());
+        if is_finishing && balance.is_exhausted() {
+            self.queue.lock().renew();
+        }
         self.queue.lock().tick(now, balance);
         self.awaited.lock().tick(now, balance);
         // Precedence also applies on other nodes, which may be exhausted although this one is not.

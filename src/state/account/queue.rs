@@ -65,6 +65,17 @@ impl Queue {
         self.overdraft.is_some_and(|(holder, _)| holder == ticket)
     }
 
+    pub fn is_busy(&self) -> bool {
+        self.overdraft.is_some()
+    }
+
+    /// Keeps the right to overdraw from lapsing, as if its holder had just used it.
+    pub fn renew(&mut self) {
+        if let Some((_, used_at)) = &mut self.overdraft {
+            *used_at = None;
+        }
+    }
+
     pub fn leave(&mut self, ticket: Ticket) {
         self.waiters.remove(&ticket);
         if self.may_overdraw(ticket) {

@@ -10,9 +10,11 @@ use crate::gateway::HOME;
 use crate::server::connection::budget::shrink_if_needed;
 use crate::state::account::{Holding, SMALL_MAX};
 
-/// The gateway copies what it has collected: a request to its link, and a merged reply to its
-/// client. The copy is charged in advance.
-const COPIES: usize = 2;
+/// What the gateway collects can exist this many times: as it has arrived, as parts by slot, and as
+/// output. The copies are charged in advance.
+const COPIES: usize = 3;
+/// For admission, it counts this many times, because most requests are not split.
+const USUAL_COPIES: usize = 2;
 /// From this portion on, the router buffers whole frames, which is faster.
 const PLENTY: usize = 4 << 20;
 
@@ -41,11 +43,10 @@ impl Gateway {
         let input = router.input_bytes() - parser.capacity() + parser.resident();
         let from_home = self.home_output.as_ref().map_or(0, |queue| queue.owned_bytes());
         let output = router.held_bytes() + router.out.heap_bytes() + from_home;
-        // The home session queues a transaction once more.
-        budget.relayed_copies = (COPIES - 1) * collected + router.queued_bytes();
+        budget.relayed_copies = (COPIES - 1) * collected;
         budget.relayed = Holding {
             total: input + output,
-            collected: COPIES * collected,
+            collected: USUAL_COPIES * collected,
             missing: COPIES * parser.missing(),
         };
     }
@@ -61,7 +62,9 @@ impl Gateway {
             return parser.buffered() + parser.missing() < self.portion().max(SMALL_MAX);
         }
         // Since the last count, only a read can have added anything.
-        if self.router.parser.collected() > SMALL_MAX / COPIES || self.router.parser.missing() > 0 {
+        if self.router.parser.collected() > SMALL_MAX / USUAL_COPIES
+            || self.router.parser.missing() > 0
+        {
             self.count_relayed();
         }
         self.home.may_read(cx)
