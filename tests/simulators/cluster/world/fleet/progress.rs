@@ -129,7 +129,8 @@ impl Fleet {
         };
         let functions = |node| self.status(node).local.functions;
         let is_weak = |node: &usize| match world.stored(*node) {
-            store if self.setup.acks > 0 => store.problem().is_some(),
+            store if self.setup.acks > 0 && self.serves_slots(*node) => store.problem().is_some(),
+            _ if self.status(*node).membership.is_some_and(|it| it.lacks_quorum) => true,
             store => store.upstream.is_some() && !store.link.iter().any(|link| link.is_up()),
         };
         Some(if !world.knows_all() || !world.agree() || !nodes.iter().all(is_connected) {
@@ -141,7 +142,7 @@ impl Fleet {
             || owners.iter().any(|it| world.slot_count(*it).abs_diff(share) * 50 > share)
         {
             "the slots are uneven"
-        } else if nodes.iter().filter(|it| self.serves_slots(**it)).any(is_weak) {
+        } else if nodes.iter().any(is_weak) {
             "a shard is not healthy"
         } else if self.could_spread(kept) {
             "the primaries are not spread over the zones"
