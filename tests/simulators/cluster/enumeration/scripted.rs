@@ -41,6 +41,18 @@ fn a_replica_rejoins_after_its_drained_shard_was_reset() {
     recovers("Durable Shrinking; ZoneOutage of actor at migration: Close #1");
 }
 
+#[test]
+fn a_cluster_comes_to_rest_only_after_it_has_reset_a_returning_surplus_replica() {
+    recovers("Durable Shrinking; Absence of peer 1 at sent Released #4");
+}
+
+#[test]
+fn the_loss_of_a_new_shard_that_owes_a_decision_is_reported() {
+    let case = "Durable Growing; LostDisk of actor at applied slots acquire #1; \
+                LostDisk of actor at migration: PauseSlots #1";
+    assert_eq!(replay(case).as_deref(), Some("write quorum lost"));
+}
+
 /// A durable cluster of one shard that has begun to grow, and has just met a fault.
 fn growing_with(mishap: Mishap) -> Trial {
     let mut trial = Trial::new(Scenario { preset: Preset::Durable, change: Change::Growing });
