@@ -30,8 +30,18 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument("trials", nargs="*", type=select)
     parser.add_argument("--mix-seconds", type=int, default=1200)
     parser.add_argument("--seed", type=int, default=1)
-    parser.add_argument("--parse-only", action="store_true")
+    parser.add_argument("--list-parts", action="store_true")
+    parser.add_argument("--part", choices=["memory", "compose"])
     return parser.parse_intermixed_args()
+
+
+def part_of(trial: str) -> str:
+    return "compose" if trial == "compose" else "memory"
+
+
+def selected_trials(options: argparse.Namespace) -> list[str]:
+    names = [it for selected in options.trials for it in selected] or TRIALS
+    return [it for it in names if options.part in (None, part_of(it))]
 
 
 def run_compose(image: str) -> bool:
@@ -44,7 +54,7 @@ def run_compose(image: str) -> bool:
 def failed_trials(image: str, options: argparse.Namespace) -> Iterator[str]:
     workloads = WORKLOADS | {"mix": partial(mix, options.seed, options.mix_seconds)}
     cluster = None
-    for name in [it for selected in options.trials for it in selected] or TRIALS:
+    for name in selected_trials(options):
         if name == "compose":
             if not run_compose(image):
                 yield name
@@ -61,7 +71,8 @@ def failed_trials(image: str, options: argparse.Namespace) -> Iterator[str]:
 
 def main() -> int:
     options = parse_options()
-    if options.parse_only:
+    if options.list_parts:
+        print(*dict.fromkeys(map(part_of, selected_trials(options))))
         return 0
     _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))

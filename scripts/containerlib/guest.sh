@@ -1,15 +1,17 @@
 #!/usr/bin/env bash
 # Runs a command in a QEMU guest that has Docker and no network device, and exits with its status.
 #
-#   guest.sh DIRECTORY COMMAND…
+#   guest.sh DIRECTORY real|instructions COMMAND…
 #
 # The command runs in the directory, which must contain this library and the image's build context.
 # The guest's disk is built once, and the command's changes to it are discarded.
+# With `instructions`, an emulated guest's clock follows its work, so a slow host causes no timeouts.
 set -euo pipefail
 # shellcheck source=/dev/null
 . scripts/packages
 shared=$1
-shift
+clock=$2
+shift 2
 guest=$(realpath -m "${CARGO_TARGET_DIR:-target}/container-guest")
 
 # On a newer processor, the guest would copy memory with instructions that QEMU emulates slowly.
@@ -54,6 +56,8 @@ accelerator=tcg
 if kvm_works; then
     accelerator=kvm
     qemu+=(-smp 2)
+elif [ "$clock" = instructions ]; then
+    qemu+=(-icount shift=1)
 fi
 
 layers=$(cat Dockerfile LICENSE packaging/docker/* | cksum)
