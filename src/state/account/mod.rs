@@ -40,6 +40,9 @@ const PORTIONS: usize = 256;
 const HALVINGS: usize = 8;
 /// It stops shrinking once every client could take this many portions from what is left.
 const PORTIONS_PER_CLIENT: usize = 6;
+/// A client that waits for room is woken for one in this many reviews. Hundreds of them would
+/// otherwise take the processor from the one that they wait for.
+pub const DELAYED_REVIEW_EVERY: u64 = 10;
 /// A worker reports its connections' charges once they have changed by this much in all.
 const UNREPORTED_MAX: usize = 128 * 1024;
 

@@ -13,7 +13,9 @@ use super::Connection;
 use super::endpoint::Endpoint;
 use crate::resp::Parser;
 use crate::server::net::SocketBuffers;
-use crate::state::account::{ACCOUNT, Admission, Charge, Holding, PORTION_MIN, Unfilled};
+use crate::state::account::{
+    ACCOUNT, Admission, Charge, DELAYED_REVIEW_EVERY, Holding, PORTION_MIN, Unfilled,
+};
 
 /// Input up to this size is worth copying, to free the rest of its buffer.
 const SHRUNK_MAX: usize = 128 * 1024;
@@ -46,7 +48,7 @@ pub(super) struct Budget {
     /// meanwhile, so the client's next bytes may take as long.
     waited_reviews: u32,
     /// For this many more reviews, the link's gateway is known to delay it.
-    delayed_reviews: u8,
+    delayed_reviews: u32,
     /// The client has taken no output for a whole interval between reviews.
     is_stalled: bool,
 }
@@ -103,8 +105,9 @@ impl Connection {
         let Some(budget) = &mut self.budget else { return };
         budget.portion = ACCOUNT.balance().portion();
         let review = ACCOUNT.reviews.load(Relaxed);
-        if std::mem::replace(&mut budget.review, review) != review {
-            self.review();
+        let elapsed = review - std::mem::replace(&mut budget.review, review);
+        if elapsed > 0 {
+            self.review(elapsed.min(DELAYED_REVIEW_EVERY) as u32);
         }
     }
 
@@ -158,6 +161,9 @@ impl Connection {
             || (budget.portion == PORTION_MIN && bytes > 2 * PORTION_MIN);
         let shared = &self.session.client.shared;
         shared.charged.store(if needs_review { bytes.max(1) as u64 } else { 0 }, Relaxed);
+        if needs_review && !budget.admission.is_waiting() && budget.delayed_reviews == 0 {
+            shared.is_delayed.store(false, Relaxed);
+        }
     }
 
     /// Called before the task sleeps.

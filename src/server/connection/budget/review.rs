@@ -6,13 +6,14 @@ use super::{Connection, Endpoint};
 use crate::engine::Progress;
 use crate::state::ClientFlags;
 
-/// A gateway's reminder is valid for this many reviews. It sends one at each of its own.
-const REMINDER_REVIEWS: u8 = 10;
+/// A gateway's reminder is valid for this many reviews. It sends at least one a second.
+const REMINDER_REVIEWS: u32 = 30;
 
 impl Connection {
     /// Measures the socket, and finds out whether the client has stopped. No event reports either.
+    /// `elapsed` counts this review and those that the connection has skipped.
     #[cold]
-    pub(super) fn review(&mut self) {
+    pub(super) fn review(&mut self, elapsed: u32) {
         let is_waiting = self.waits_for_room();
         if is_waiting {
             self.record_activity(); // the wait must not count toward `timeout`
@@ -30,20 +31,23 @@ impl Connection {
         let before = std::mem::replace(&mut budget.moved, (taken, sent));
         budget.delayed_reviews = match &self.endpoint {
             Endpoint::Link(link) if link.take_reminder() => REMINDER_REVIEWS,
-            _ => budget.delayed_reviews.saturating_sub(1),
+            _ => budget.delayed_reviews.saturating_sub(elapsed),
         };
         let has_credit = matches!(&self.endpoint, Endpoint::Link(link) if link.has_credit());
         let waits_for_trunk = self.backlog.is_some() && (has_credit || budget.delayed_reviews > 0);
         budget.is_stalled = !waits_for_trunk
             && taken == before.0
             && (self.backlog.is_some() || budget.socket.unsent > 0);
+        let is_delayed =
+            if self.backlog.is_some() { budget.delayed_reviews > 0 } else { is_waiting };
+        shared.is_delayed.store(is_delayed && !budget.is_stalled, Relaxed);
         if sent == before.1 {
             budget.admission.cancel_reservation();
         }
         let has_input = budget.socket.unread + self.endpoint.unread() > 0;
         budget.waited_reviews = match is_waiting && has_input && !self.session.needs_admission() {
-            true => budget.waited_reviews + 1,
-            false => budget.waited_reviews.saturating_sub(1),
+            true => budget.waited_reviews + elapsed,
+            false => budget.waited_reviews.saturating_sub(elapsed),
         };
         let waits_for_node = is_waiting
             || waits_for_trunk

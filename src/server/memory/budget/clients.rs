@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use super::governor::Observation;
 use crate::base::Millis;
-use crate::state::account::{ACCOUNT, PORTION_MIN};
+use crate::state::account::{ACCOUNT, DELAYED_REVIEW_EVERY, PORTION_MIN};
 use crate::state::{ClientFlags, ClientShared, Mail, Server};
 
 pub(super) const REVIEW_INTERVAL: Millis = Millis(100);
@@ -54,8 +54,14 @@ impl ClientBudget {
         self.log_delays(server, now, seen);
         if now.since(self.reviewed_at) >= REVIEW_INTERVAL || !was_on {
             self.reviewed_at = now;
-            ACCOUNT.reviews.fetch_add(1, Relaxed);
-            let needs_review = |client: &ClientShared| !was_on || client.charged.load(Relaxed) > 0;
+            let review = ACCOUNT.reviews.fetch_add(1, Relaxed);
+            let is_due = |client: &ClientShared| {
+                !client.is_delayed.load(Relaxed)
+                    || (client.id + review).is_multiple_of(DELAYED_REVIEW_EVERY)
+            };
+            let needs_review = |client: &ClientShared| {
+                !was_on || (client.charged.load(Relaxed) > 0 && is_due(client))
+            };
             if !was_on || ACCOUNT.charged() > 0 || ACCOUNT.waiting() > 0 {
                 server.clients.filter(needs_review).iter().for_each(|client| client.wake());
             }

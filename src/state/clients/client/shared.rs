@@ -47,6 +47,8 @@ pub struct ClientShared {
     pub charged: AtomicU64,
     /// The number of consecutive reviews for which the client has left its data unread or unsent.
     pub stalled_reviews: AtomicU32,
+    /// The latest review has found that the client waits for room, here or on its gateway.
+    pub is_delayed: AtomicBool,
     /// Requests queued since MULTI, and their bytes.
     pub queued: AtomicU64,
     pub queued_bytes: AtomicU64,
@@ -175,6 +177,7 @@ impl ClientShared {
             output_chunks: AtomicU64::new(0),
             charged: AtomicU64::new(0),
             stalled_reviews: AtomicU32::new(0),
+            is_delayed: AtomicBool::new(false),
             queued: AtomicU64::new(0),
             queued_bytes: AtomicU64::new(0),
             watched: AtomicU32::new(0),
