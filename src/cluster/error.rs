@@ -121,7 +121,7 @@ pub enum AdminError {
     FlushWithKeys,
     #[error("Only an empty node without min-replicas-to-ack can take the slots of a lost shard")]
     CannotTakeLostSlots,
-    #[error("A primary with slots or keys cannot abandon its shard")]
+    #[error("A primary with slots, or with keys and a quorum, cannot abandon its shard")]
     CannotAbandonShard,
     #[error("Please use SETSLOT only with masters.")]
     SetSlotOnReplica,

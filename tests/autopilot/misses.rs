@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use support::gateway::SECRET;
 use support::shards::info_number;
 use support::{TestServer, eventually, nodes_seen_by, until};
 
@@ -82,7 +83,7 @@ fn four_shards_keep_their_keys_without_two_of_their_primaries() {
 
 #[test]
 #[ignore = "slow"]
-fn replica_that_only_the_coordinator_cannot_reach_is_not_forgotten() {
+fn replica_that_another_node_reaches_is_not_forgotten() {
     const OTHER_SECRET: &str = "a-secret-that-the-coordinator-does-not-know";
     let mut fleet = Fleet::formed(3, 1, "");
     let shards = fleet.shards();
@@ -90,12 +91,15 @@ fn replica_that_only_the_coordinator_cannot_reach_is_not_forgotten() {
         let command = format!("CONFIG SET cluster-secret-alternate {OTHER_SECRET} => +OK");
         fleet.nodes[at].client().check(&command);
     }
+    // A node dials with its main secret, so only this one will reach the replica.
+    let secrets = format!("cluster-secret {OTHER_SECRET} cluster-secret-alternate {SECRET}");
+    fleet.nodes[shards[2][1]].client().check(&format!("CONFIG SET {secrets} => +OK"));
     fleet.nodes[shards[1][1]].kill();
     fleet.directives += &format!(" --cluster-secret {OTHER_SECRET}");
     fleet.start([shards[1][1]]);
     let coordinator = &fleet.nodes[shards[0][0]];
-    coordinator.client().check("CONFIG SET autopilot-replace-after 2 => +OK");
     let is_forgotten = || nodes_seen_by(&fleet.nodes[shards[1][0]]).len() < 6;
-    eventually("it notices", || reports(coordinator, "waiting", "the network") || is_forgotten());
+    eventually("it notices", || reports(coordinator, "waiting", "the network"));
+    coordinator.client().check("CONFIG SET autopilot-replace-after 2 => +OK");
     assert!(!until(Duration::from_secs(4), is_forgotten));
 }

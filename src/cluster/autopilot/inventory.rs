@@ -51,6 +51,9 @@ pub(super) struct Shard<'a> {
     /// Steady primaries of other shards serve all slots, so any keys here are left from an earlier
     /// shard or migration. In a new cluster, slot 0 stands for all slots.
     is_redundant: bool,
+    /// The primary has no quorum, and a live node has left its group. So it has missed the reset of
+    /// its shard, and perhaps the deletion of the keys that had moved before.
+    is_remnant: bool,
 }
 
 impl<'a> Shard<'a> {
@@ -103,7 +106,8 @@ impl<'a> Shard<'a> {
 
     /// Whether the shard lacks a primary or a quorum, or has a replica of another group.
     fn is_broken(&self) -> bool {
-        self.primary.is_lost
+        let Some(primary) = self.primary.live else { return self.primary.is_lost };
+        self.replicas().any(|replica| primary.has_left_group_of(replica))
             || self.primary.entry.is_replica
             || self.live().any(|node| node.lacks_quorum() || node.has_foreign_primary())
     }
@@ -123,7 +127,8 @@ impl<'a> Shard<'a> {
     /// Whether the shard has no slots or keys, and is not about to get any.
     pub fn is_empty(&self) -> bool {
         let mut holders = self.live().filter(|node| node.is_migrating || node.local.has_keys);
-        !self.has_slots() && holders.all(|node| node.me.is_replica && self.is_disposable())
+        !self.has_slots()
+            && holders.all(|node| (node.me.is_replica || self.is_remnant) && self.is_disposable())
     }
 
     /// Why the shard is not *healthy*: a live node is not in sync, or the guarantee is not active.
@@ -297,12 +302,24 @@ fn shards<'a>(members: &[Member<'a>]) -> Vec<Shard<'a>> {
     let is_covered = served == if is_forming(members) { 1 } else { Slot::COUNT };
     let mut shards = Vec::new();
     for &primary in members {
+        let is_remnant = primary.live.is_some_and(|node| is_remnant(node, members));
         if let Some(members) = by_head.remove(&primary.entry.id) {
             let slots = primary.entry.slot_count();
-            shards.push(Shard { primary, members, slots, is_redundant: slots == 0 && is_covered });
+            shards.push(Shard {
+                primary,
+                members,
+                slots,
+                is_redundant: slots == 0 && is_covered,
+                is_remnant,
+            });
         }
     }
     shards
+}
+
+fn is_remnant(primary: &Status, members: &[Member<'_>]) -> bool {
+    let mut live = members.iter().filter_map(|member| member.live);
+    primary.lacks_quorum() && live.any(|node| node.has_left_group_of(primary))
 }
 
 /// The primary at the end of a node's chain of primaries. After a failover, a replica may still

@@ -108,7 +108,7 @@ fn is_dispensable(inventory: &Inventory<'_>, node: &Status) -> bool {
 /// the replica's primary and has left that group, which a primary does only without slots.
 fn supersedes(leader: &Status, replica: &Status) -> bool {
     let Some(group) = replica.group() else { return false };
-    let has_left = replica.me.primary == Some(leader.me.id) && leader.former_groups.contains(group);
+    let has_left = replica.me.primary == Some(leader.me.id) && leader.has_left_group_of(replica);
     leader.is_leader() && (leader.group() == Some(group) || has_left)
 }
 

@@ -396,6 +396,12 @@ impl Status {
         self.group().is_some() && self.group() != other.group()
     }
 
+    /// Whether this node has left the group that `other` is still in.
+    pub(super) fn has_left_group_of(&self, other: &Status) -> bool {
+        other.is_outside_group_of(self)
+            && other.group().is_some_and(|group| self.former_groups.contains(group))
+    }
+
     pub(super) fn shard_problem(&self) -> Option<&str> {
         self.membership.as_ref()?.problem.as_deref()
     }

@@ -69,7 +69,7 @@ impl Step {
             Step::Replicate(primary) => !me.has_slots() && *primary != me.id,
             Step::Leave | Step::Failover => me.is_replica,
             Step::Reset => {
-                node.knows_resets && !me.has_slots() && (me.is_replica || !node.local.has_keys)
+                node.knows_resets && !me.has_slots() && (me.is_replica || node.lacks_quorum())
             }
             Step::ForceLead => me.slot_count() == 1 && !node.may_have_keys(),
             Step::Forget(id) => *id != me.id && node.knows(*id),

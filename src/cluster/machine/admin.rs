@@ -3,7 +3,7 @@
 use tracing::{info, warn};
 
 use super::Machine;
-use crate::base::{Millis, NodeId, ReplId, SlotSet};
+use crate::base::{Millis, NodeId, ReplId, Slot, SlotSet};
 use crate::cluster::admin::{Admin, AdminContext, Failover, membership, slots};
 use crate::cluster::error::AdminError;
 use crate::cluster::failover::{Observation, handover};
@@ -157,8 +157,13 @@ impl Machine {
     /// looks like a member that has lost its data, and its votes there still bind it.
     fn abandon_shard(&mut self, caller: AdminContext<'_>) -> Result<(), AdminError> {
         let me = self.cx.table.me();
-        if me.is_primary() && (me.slot_count > 0 || !caller.keys.is_empty()) {
+        let has_keys = me.is_primary() && !caller.keys.is_empty();
+        let problem = self.shard_report().and_then(|report| report.problem.as_ref());
+        if me.slot_count > 0 || (has_keys && !problem.is_some_and(Problem::blocks_writes)) {
             return Err(AdminError::CannotAbandonShard);
+        }
+        if has_keys {
+            self.cx.drop_keys(Slot::all());
         }
         self.leave_for_own_shard();
         self.cx.save_durably();

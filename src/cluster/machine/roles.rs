@@ -141,7 +141,7 @@ impl Machine {
         self.switch_primary(target);
     }
 
-    /// Makes this replica, or this primary without slots or keys, the empty primary of a new shard.
+    /// Makes this replica, or this primary without slots, the empty primary of a new shard.
     pub(super) fn leave_for_own_shard(&mut self) {
         info!("reconfiguring this node as an empty primary");
         // Take a new config epoch: a replica does not save its own, so it is 0 after a restart,
