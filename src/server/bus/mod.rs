@@ -356,7 +356,8 @@ impl Bus {
         let Some(server) = &self.server else { return };
         let role = server.replication.lock();
         // The replication thread may not have performed a demotion yet.
-        let unlinked = if self.machine.table().me().is_replica() { Millis::MAX } else { Millis::ZERO };
+        let unlinked =
+            if self.machine.table().me().is_replica() { Millis::MAX } else { Millis::ZERO };
         let data_age = role.upstream.as_ref().map_or(unlinked, |link| link.data_age(now));
         // While a replica loads a full sync, and after a load has failed, the log still ends at the
         // offset of data that it does not serve.

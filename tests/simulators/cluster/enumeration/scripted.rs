@@ -94,3 +94,13 @@ fn a_cluster_that_is_blocked_after_a_harmless_fault_is_found() {
     let report = violation(|| drop(trial.finish()));
     assert!(report.contains("although no disk is lost"), "{report}");
 }
+
+#[test]
+fn old_primary_of_a_drained_shard_returns_after_its_successor_was_reset() {
+    recovers("Durable Merging; Absence of actor at export: Stop #1");
+}
+
+#[test]
+fn paused_replica_needs_no_release_from_a_primary_that_was_reset() {
+    recovers("Durable Merging; Pause of peer 3 at full sync: receiving #1");
+}
