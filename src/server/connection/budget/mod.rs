@@ -9,8 +9,8 @@ use std::io::{self, IoSlice};
 use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll, ready};
 
-use super::Connection;
 use super::endpoint::Endpoint;
+use super::{Connection, yield_to_others};
 use crate::resp::Parser;
 use crate::server::net::SocketBuffers;
 use crate::state::account::{
@@ -19,6 +19,8 @@ use crate::state::account::{
 
 /// Input up to this size is worth copying, to free the rest of its buffer.
 const SHRUNK_MAX: usize = 128 * 1024;
+/// A connection writes one portion before it yields to the others, but at least this much.
+const TURN_BYTES_MIN: usize = 16 * 1024;
 
 /// A connection's state in the account.
 #[derive(Debug, Default)]
@@ -37,6 +39,8 @@ pub(super) struct Budget {
     read_ahead: usize,
     /// The account's portion when the task was last woken.
     pub portion: usize,
+    /// The bytes that have been written since then.
+    written: usize,
     /// At most this much of the unsent output consists of pushes.
     pushed: usize,
     /// The size of the latest push, until the connection has tried to send it.
@@ -64,6 +68,11 @@ impl Budget {
     ) -> Poll<io::Result<usize>> {
         let wanted = slices.iter().map(|slice| slice.len()).sum();
         let mut room = match endpoint.socket() {
+            // A fast reader would otherwise keep the worker for hundreds of small writes. Pushes
+            // are exempt, because their publisher does not wait.
+            Some(_) if self.written >= self.portion.max(TURN_BYTES_MIN) + self.pushed => {
+                return yield_to_others(cx).map(|()| Ok(0));
+            }
             Some(stream) => ready!(self.socket.poll_room(stream, cx, (wanted, self.portion))),
             None => wanted,
         };
@@ -80,6 +89,7 @@ impl Budget {
             }
         })?;
         self.socket.note_written(count);
+        self.written += count;
         self.is_stalled = false;
         Poll::Ready(Ok(count))
     }
@@ -104,6 +114,7 @@ impl Connection {
         }
         let Some(budget) = &mut self.budget else { return };
         budget.portion = ACCOUNT.balance().portion();
+        budget.written = 0;
         let review = ACCOUNT.reviews.load(Relaxed);
         let elapsed = review - std::mem::replace(&mut budget.review, review);
         if elapsed > 0 {
