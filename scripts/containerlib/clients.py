@@ -149,6 +149,7 @@ class Progress:
     stream: socket.socket
     unsent: memoryview
     received: int = 0
+    has_started: bool = False
 
 
 class Group:
@@ -188,8 +189,15 @@ class Group:
             since = time.monotonic()
             while waiting := len(selector.get_map()):
                 self.outcome.check_wait(since, f"{waiting} {self.name}")
-                for key, events in selector.select(POLL_SECONDS):
+                ready = selector.select(POLL_SECONDS)
+                sends_until = time.monotonic() + POLL_SECONDS
+                for key, events in ready:
                     since = time.monotonic()
+                    # In an emulator, the first clients would stall while the last ones start.
+                    is_starting = events == selectors.EVENT_WRITE and not key.data.has_started
+                    if is_starting and since > sends_until:
+                        continue
+                    key.data.has_started = True
                     try:
                         wanted = self.advance(key.data, events, reply)
                     except ConnectionError:
