@@ -165,7 +165,7 @@ impl Session {
     }
 
     /// The memory of the session's requests, transaction and output.
-    #[inline]
+    #[inline(always)]
     #[must_use]
     pub fn holding(&self) -> Holding {
         let requests = self.requests.holding();

@@ -55,7 +55,7 @@ pub static ACCOUNT: Account = Account {
     reviews: AtomicU64::new(0),
     charged: CachePadded(AtomicIsize::new(0)),
     unfilled: CachePadded(AtomicUsize::new(0)),
-    queue: CachePadded(Mutex::new(Queue::new(UNUSED_MAX_IF_EXHAUSTED))),
+    queue: CachePadded(Mutex::new(Queue::with_backoff())),
     awaited: CachePadded(Mutex::new(Queue::new(UNUSED_MAX_IF_AWAITED))),
     precedence: CachePadded(Mutex::new(Queue::new(UNUSED_MAX_IF_EXHAUSTED))),
 };

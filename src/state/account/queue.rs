@@ -4,6 +4,9 @@
 //! transaction finishes, and releases its memory, before the next one grows. But old tickets may
 //! belong to a crowd of stalled clients. So whenever one wastes its turn, the newest tickets go
 //! first for as long.
+//!
+//! Each lapse admits another request beside an unfinished one. In an exhausted account, lapses back
+//! off exponentially while the charges grow, so they settle at the rate at which memory is freed.
 
 use std::collections::BTreeMap;
 use std::task::Waker;
@@ -18,6 +21,8 @@ pub(super) const UNUSED_MAX: Millis = Millis(20);
 pub(super) const UNUSED_MAX_IF_EXHAUSTED: Millis = Millis(1000);
 /// The same for an awaited link. It is shorter than the precedence of the next link's gateway.
 pub(super) const UNUSED_MAX_IF_AWAITED: Millis = Millis(250);
+/// The time until a lapse doubles at most this often.
+const DOUBLINGS_MAX: u32 = 5;
 
 /// When a connection first asked for admission, and its client ID.
 pub(super) type Ticket = (Millis, u64);
@@ -32,6 +37,24 @@ pub(super) struct Queue {
     /// The time of the latest tick.
     now: Millis,
     unused_max_if_exhausted: Millis,
+    backoff: Option<Backoff>,
+}
+
+/// The lapses since the account became exhausted.
+#[derive(Debug, Default)]
+struct Backoff {
+    doublings: u32,
+    /// The highest charge at one of them.
+    charged_max: Option<usize>,
+}
+
+impl Backoff {
+    fn note_lapse(&mut self, charged: usize) {
+        if self.charged_max.is_some_and(|before| charged > before) {
+            self.doublings = DOUBLINGS_MAX.min(self.doublings + 1);
+        }
+        self.charged_max = self.charged_max.max(Some(charged));
+    }
 }
 
 impl Queue {
@@ -42,7 +65,15 @@ impl Queue {
             newest_first_until: None,
             now: Millis::ZERO,
             unused_max_if_exhausted,
+            backoff: None,
         }
+    }
+
+    /// The queue for admission. The queues that break cycles between nodes must not back off.
+    pub const fn with_backoff() -> Queue {
+        let mut queue = Queue::new(UNUSED_MAX_IF_EXHAUSTED);
+        queue.backoff = Some(Backoff { doublings: 0, charged_max: None });
+        queue
     }
 
     pub fn waiting(&self) -> usize {
@@ -85,12 +116,21 @@ impl Queue {
 
     pub fn tick(&mut self, now: Millis, balance: Balance) {
         self.now = now;
+        if let Some(backoff) = self.backoff.as_mut().filter(|_| !balance.is_exhausted()) {
+            *backoff = Backoff::default();
+        }
         let Some((_, used_at)) = &mut self.overdraft else { return };
-        let unused_max =
-            if balance.is_exhausted() { self.unused_max_if_exhausted } else { UNUSED_MAX };
+        let doublings = self.backoff.as_ref().map_or(0, |backoff| backoff.doublings);
+        let unused_max = match balance.is_exhausted() {
+            true => Millis(self.unused_max_if_exhausted.0 << doublings),
+            false => UNUSED_MAX,
+        };
         let is_wasted = now.since(*used_at.get_or_insert(now)) >= unused_max;
         if is_wasted {
             self.newest_first_until = self.newest_first_until.is_none().then(|| now + unused_max);
+            if let Some(backoff) = self.backoff.as_mut().filter(|_| balance.is_exhausted()) {
+                backoff.note_lapse(balance.charged);
+            }
         }
         if is_wasted || !balance.is_short() {
             self.pass_on();

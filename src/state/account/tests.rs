@@ -70,7 +70,7 @@ impl Sender<'_> {
 fn all_requests_finish_within_the_capacity_beside_clients_that_stop() {
     for seed in 0..8 {
         let mut rng = Rng::from_seed(seed);
-        let queue = Mutex::new(Queue::new(UNUSED_MAX_IF_EXHAUSTED));
+        let queue = Mutex::new(Queue::with_backoff());
         let mut senders: Vec<_> = (0..60)
             .map(|id| Sender {
                 id,
@@ -106,7 +106,7 @@ fn all_requests_finish_within_the_capacity_beside_clients_that_stop() {
 fn unused_overdraft_passes_to_the_newest_ticket_and_then_to_the_oldest() {
     for (charged, wait) in [(24 * MB - 1, UNUSED_MAX), (24 * MB, UNUSED_MAX_IF_EXHAUSTED)] {
         let balance = Balance { capacity: CAPACITY, charged, clients: 3 };
-        let mut queue = Queue::new(UNUSED_MAX_IF_EXHAUSTED);
+        let mut queue = Queue::with_backoff();
         let enter =
             |queue: &mut Queue| [5, 3, 2].map(|at| queue.enter((Millis(at), 0), Waker::noop()));
         assert_eq!(enter(&mut queue), [true, false, false]);
@@ -119,6 +119,35 @@ fn unused_overdraft_passes_to_the_newest_ticket_and_then_to_the_oldest() {
         queue.tick(wait + wait + wait, balance);
         assert_eq!(enter(&mut queue), [false, false, true]);
     }
+}
+
+/// The highest charge while 300 replies of a megabyte are freed oldest first, one per `interval`.
+fn peak_with_slow_readers(mut queue: Queue, interval: u64) -> usize {
+    let mut waiting: Vec<_> = (0..300).map(|id| (Millis::ZERO, id)).collect();
+    for &ticket in &waiting {
+        queue.enter(ticket, Waker::noop());
+    }
+    let mut admitted = std::collections::VecDeque::new();
+    let mut peak = 0;
+    for now in (0..400 * interval).step_by(interval as usize / 50) {
+        admitted.extend(waiting.extract_if(.., |ticket| queue.may_overdraw(*ticket)));
+        let charged = admitted.len() * MB;
+        peak = peak.max(charged);
+        queue.tick(Millis(now), Balance { capacity: CAPACITY, charged, clients: 300 });
+        if let Some(ticket) = admitted.pop_front_if(|_| now % interval == 0) {
+            queue.leave(ticket);
+        }
+    }
+    assert!(waiting.is_empty());
+    peak
+}
+
+#[test]
+fn lapses_slow_down_to_the_rate_at_which_memory_is_freed() {
+    for interval in [500, 2000, 20_000] {
+        assert!(peak_with_slow_readers(Queue::with_backoff(), interval) <= CAPACITY, "{interval}");
+    }
+    assert!(peak_with_slow_readers(Queue::new(UNUSED_MAX_IF_EXHAUSTED), 2000) > CAPACITY);
 }
 
 #[test]

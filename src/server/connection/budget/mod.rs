@@ -107,7 +107,7 @@ pub(super) fn shrink_if_needed(parser: &mut Parser, is_waiting: bool) {
 
 impl Connection {
     /// Called whenever the task is woken. Without a limit, this is one load.
-    #[inline]
+    #[inline(always)]
     pub(super) fn follow_account(&mut self) {
         if self.budget.is_some() != ACCOUNT.is_on() {
             self.toggle_budget();

@@ -13,6 +13,8 @@ use crate::state::{ClientFlags, ClientShared, Mail, Server};
 pub(super) const REVIEW_INTERVAL: Millis = Millis(100);
 /// Without room, a client is closed once it has been stalled for this many reviews: three seconds.
 const STALLED_REVIEWS_MAX: u32 = 30;
+/// The same for a gateway's link, which is also silent while its gateway lags.
+const STALLED_LINK_REVIEWS_MAX: u32 = 100;
 /// The time that closed clients get to release their memory, before further ones are closed.
 const RELEASE_TIME: Millis = Millis(20);
 /// The receive buffers of all clients may take `1 / RECEIVE_PART` of the room above `maxmemory`.
@@ -96,17 +98,23 @@ impl ClientBudget {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Holder<T> {
     stalled_reviews: u32,
+    is_link: bool,
     bytes: u64,
     client: T,
 }
 
-/// Selects the clients to close, which together hold `wanted` bytes if possible. Stalled clients go
-/// first, and large ones before small ones. Others go only if the kernel is about to kill the node.
+/// Selects the clients to close, which together hold `wanted` bytes. Stalled clients go first, and
+/// large ones before small ones. Others go only if the kernel is about to kill the node.
 fn select<T>(mut holders: Vec<Holder<T>>, wanted: u64, is_critical: bool) -> Vec<Holder<T>> {
     holders.retain(|it| {
-        it.stalled_reviews >= if is_critical { 1 } else { STALLED_REVIEWS_MAX }
+        let reviews_max = if it.is_link { STALLED_LINK_REVIEWS_MAX } else { STALLED_REVIEWS_MAX };
+        it.stalled_reviews >= if is_critical { 1 } else { reviews_max }
             || (is_critical && it.bytes > 2 * PORTION_MIN as u64)
     });
+    // Stalled clients that hold less are not the reason why others wait.
+    if !is_critical && holders.iter().map(|it| it.bytes).sum::<u64>() < wanted {
+        return Vec::new();
+    }
     holders.sort_by_key(|it| Reverse((it.stalled_reviews > 0, it.bytes)));
     let mut freed = 0;
     holders.retain(|it| {
@@ -123,6 +131,7 @@ fn close_clients(server: &Server, seen: &Observation, held: u64) {
         |it: &ClientShared| it.charged.load(Relaxed) > 0 && !it.flags().intersects(exempt);
     let holder = |client: Arc<ClientShared>| Holder {
         stalled_reviews: client.stalled_reviews.load(Relaxed),
+        is_link: client.is_gateway_link(),
         bytes: client.charged.load(Relaxed).max(client.output_bytes.load(Relaxed)),
         client,
     };
@@ -155,15 +164,22 @@ mod tests {
             (0, 900_000, "prompt"),
             (0, 100, "quiet"),
             (STALLED_REVIEWS_MAX - 1, 1000, "paused"),
+            (STALLED_LINK_REVIEWS_MAX - 1, 500, "link"),
             (STALLED_REVIEWS_MAX, 2000, "stalled"),
             (STALLED_REVIEWS_MAX, 3000, "larger"),
         ]
-        .map(|(stalled_reviews, bytes, client)| Holder { stalled_reviews, bytes, client });
+        .map(|(stalled_reviews, bytes, client)| Holder {
+            stalled_reviews,
+            is_link: client == "link",
+            bytes,
+            client,
+        });
         let closed = |wanted, is_critical| -> Vec<_> {
             select(holders.to_vec(), wanted, is_critical).iter().map(|it| it.client).collect()
         };
         assert_eq!(closed(3000, false), ["larger"]);
-        assert_eq!(closed(u64::MAX, false), ["larger", "stalled"]);
-        assert_eq!(closed(u64::MAX, true), ["larger", "stalled", "paused", "prompt"]);
+        assert_eq!(closed(5000, false), ["larger", "stalled"]);
+        assert!(closed(5001, false).is_empty());
+        assert_eq!(closed(u64::MAX, true), ["larger", "stalled", "paused", "link", "prompt"]);
     }
 }
