@@ -7,7 +7,9 @@ import subprocess
 import threading
 import time
 import unittest
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 from unittest.mock import Mock, patch
@@ -19,6 +21,7 @@ HERE = Path(__file__).resolve().parent
 PORTS = {"37001": os.environ["GATEWAY_PORT"], "7001": os.environ["NODE_PORT"]}
 CONNECTING = "docs/coding/connecting.md"
 NOACK = redis.ResponseError("NOACK The write was applied on the primary")
+HOUR_MS = 3_600_000
 
 
 def fences(page, language):
@@ -130,6 +133,71 @@ class Recipes(unittest.TestCase):
         assert 200 < page.client.ttl("user:7") <= 330
         with outage():
             assert page.cached("user:7", lambda: "loaded") == "loaded"
+
+    def test_fifty_concurrent_misses_cause_one_load(self):
+        page = load("cache")
+        readers = 50
+        barrier = threading.Barrier(readers, timeout=120)
+        thread = threading.local()
+        execute = page.client.execute_command
+        loads = []
+
+        def execute_together(*args, **options):
+            """Makes all readers miss, and then ask for the lease, before any of them loads."""
+            reply = execute(*args, **options)
+            thread.requests = getattr(thread, "requests", 0) + 1
+            if thread.requests <= 2:
+                barrier.wait()
+            return reply
+
+        def load_row():
+            loads.append("row")
+            return "row"
+
+        def read(_):
+            return page.cached_with_lease("popular", load_row, lease_ms=HOUR_MS)
+
+        with (
+            patch.object(page.client, "execute_command", execute_together),
+            ThreadPoolExecutor(readers) as pool,
+        ):
+            assert list(pool.map(read, range(readers))) == ["row"] * readers
+        self.assertEqual(len(loads), 1)
+        assert 0 < page.client.ttl("popular") <= 330
+
+    def test_delayed_loader_stores_nothing_after_a_deletion(self):
+        page = load("cache")
+
+        def load_old_row(next_text):
+            assert page.client.delete("changed") == 1
+            if next_text:
+                page.client.set("changed", next_text)
+            return "old"
+
+        # After the deletion, the key stays absent, or gets another reader's lease or value.
+        for next_text in [None, "lease:other", '"new"']:
+            page.client.delete("changed")
+            loader = partial(load_old_row, next_text)
+            assert page.cached_with_lease("changed", loader, lease_ms=HOUR_MS) == "old"
+            self.assertEqual(page.client.get("changed"), next_text)
+
+    def test_lease_blocks_no_reader_after_a_failed_load_a_long_wait_or_an_outage(self):
+        page = load("cache")
+        with self.assertRaises(ValueError):
+            page.cached_with_lease("failing", Mock(side_effect=ValueError), lease_ms=HOUR_MS)
+        assert page.client.set("failing", "lease:other", nx=True)
+        assert page.cached_with_lease("failing", lambda: "loaded", lease_ms=10) == "loaded"
+        assert page.client.get("failing") == "lease:other"
+        with outage():
+            assert page.cached_with_lease("product:3", lambda: "loaded") == "loaded"
+
+    def test_absent_row_is_cached_briefly(self):
+        page = load("cache")
+        for cached in [page.cached, partial(page.cached_with_lease, lease_ms=HOUR_MS)]:
+            page.client.delete("absent")
+            assert cached("absent", lambda: None) is None
+            assert cached("absent", self.fail) is None
+            assert 0 < page.client.ttl("absent") <= 33
 
     def test_lock_survives_lost_replies_and_fences_a_former_owner(self):
         page = load("lock")
