@@ -25,20 +25,23 @@ pub(super) fn ends_batch(
 
 #[cold]
 fn must_wait(cx: &mut Ctx<'_>, step: &Step<'_>, keys: &[Key<'_>], taken: usize) -> bool {
-    let copied = copied_bytes(cx, step, &keys[step.first_key..step.routed_end]);
-    let waits =
-        cx.client.pace.and_then(|it| it.copied_max).is_some_and(|max| copied > max as usize);
-    if let Some(pace) = cx.client.pace.as_mut().filter(|_| waits && taken == 0) {
+    let (copied, may_copy_more) = copied_bytes(cx, step, &keys[step.first_key..step.routed_end]);
+    let Some(pace) = &mut cx.client.pace else { return false };
+    let is_large = pace.copied_max.is_some_and(|max| copied > max as usize);
+    let waits = is_large || (may_copy_more && pace.is_strict);
+    if waits && taken == 0 {
         pace.needs_admission = true;
+        pace.is_uncertain = !is_large;
         cx.effects.retry = Some(Retry::Admitted);
     }
     waits
 }
 
-/// The bytes that the request's reply may copy from the dataset.
-fn copied_bytes(cx: &Ctx<'_>, step: &Step<'_>, keys: &[Key<'_>]) -> usize {
+/// Estimates the bytes that the request's reply copies from the dataset. Also returns whether it
+/// can copy more.
+fn copied_bytes(cx: &Ctx<'_>, step: &Step<'_>, keys: &[Key<'_>]) -> (usize, bool) {
     let Some(command) = step.command.filter(|_| !step.queued && step.refusal.is_none()) else {
-        return 0;
+        return (0, false);
     };
     let is_fast = command.flags.contains(Flags::FAST);
     // A fast command without a count returns at most one element for each argument.
@@ -46,9 +49,6 @@ fn copied_bytes(cx: &Ctx<'_>, step: &Step<'_>, keys: &[Key<'_>]) -> usize {
     let may_read_more =
         matches!(command.spec.plan, Plan::Script | Plan::Transaction | Plan::Patterns)
             || (command.flags.contains(Flags::READONLY) && !is_bounded);
-    if may_read_more && cx.client.pace.is_some_and(|pace| pace.is_strict) {
-        return usize::MAX;
-    }
     let copied = keys.iter().filter_map(|key| cx.db.peek(key)).map(|entry| {
         let bytes = entry.original_bytes();
         match entry.string() {
@@ -57,7 +57,7 @@ fn copied_bytes(cx: &Ctx<'_>, step: &Step<'_>, keys: &[Key<'_>]) -> usize {
             _ => bytes.min((bytes / entry.elements().max(1)).saturating_mul(step.request.len())),
         }
     });
-    copied.sum()
+    (copied.sum(), may_read_more)
 }
 
 #[cfg(test)]
@@ -108,6 +108,8 @@ mod tests {
             (0..100).for_each(|_| drop(local.run(&["RPUSH", "list", &"v".repeat(1000)])));
             let requests = format!("INCR n\r\n{request}\r\nINCR n");
             assert_eq!(waits(&mut local, &requests, eighths, false), eighths >= from, "{request}");
+            let is_uncertain = local.session.client.pace.is_some_and(|pace| pace.is_uncertain);
+            assert_eq!(is_uncertain, (from, eighths) == (6, 6), "{request}");
             assert!(!waits(&mut local, "", eighths, true));
             assert_eq!(local.feed(b"").len(), requests.lines().count(), "{request}");
             local.check("GET n => \"2\"");

@@ -193,7 +193,7 @@ impl Connection {
         if self.suspended.is_some() {
             ready!(self.resume(cx));
         }
-        self.follow_account();
+        self.follow_account(cx);
         let outcome = self.serve(cx);
         self.settle_before_sleep();
         outcome

@@ -38,6 +38,17 @@ impl Holding {
     }
 }
 
+/// Why a connection asks for admission. Each reason has its own queue and overdraft.
+#[derive(Clone, Copy, Debug)]
+pub enum Need {
+    Large,
+    /// The reply is small unless its estimate is wrong, so it must not wait behind slow readers.
+    Uncertain,
+    /// A gateway's connection with [`super::Precedence`] awaits the link, which must not wait
+    /// behind replies that nobody reads yet.
+    Awaited,
+}
+
 /// The large work for which a connection has asked for admission.
 #[derive(Debug)]
 struct Work {
@@ -98,10 +109,13 @@ impl<'a> Admission<'a> {
         held.is_small() || self.work.as_deref().is_some_and(is_reserved)
     }
 
-    /// Selects the queue for [`Admission::ask`]. A link that a gateway's connection with
-    /// [`super::Precedence`] awaits must not wait behind replies that nobody reads yet.
-    pub fn set_awaited(&mut self, is_awaited: bool) {
-        let queue: &Mutex<Queue> = if is_awaited { &ACCOUNT.awaited } else { &ACCOUNT.queue };
+    /// Selects the queue for [`Admission::ask`].
+    pub fn select_queue(&mut self, need: Need) {
+        let queue: &Mutex<Queue> = match need {
+            Need::Large => &ACCOUNT.queue,
+            Need::Uncertain => &ACCOUNT.uncertain,
+            Need::Awaited => &ACCOUNT.awaited,
+        };
         let before = std::mem::replace(&mut self.queue, queue);
         if let Some(work) = self.work.as_mut().filter(|_| !std::ptr::eq(before, queue)) {
             before.lock().leave(work.ticket);

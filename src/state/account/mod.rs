@@ -22,7 +22,7 @@ use std::sync::atomic::{AtomicBool, AtomicIsize, AtomicU64, AtomicUsize};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-pub use self::admission::{Admission, Holding};
+pub use self::admission::{Admission, Holding, Need};
 pub use self::precedence::Precedence;
 use self::queue::{Queue, UNUSED_MAX_IF_AWAITED, UNUSED_MAX_IF_EXHAUSTED};
 use crate::base::{CachePadded, Millis};
@@ -56,6 +56,7 @@ pub static ACCOUNT: Account = Account {
     charged: CachePadded(AtomicIsize::new(0)),
     unfilled: CachePadded(AtomicUsize::new(0)),
     queue: CachePadded(Mutex::new(Queue::with_backoff())),
+    uncertain: CachePadded(Mutex::new(Queue::with_backoff())),
     awaited: CachePadded(Mutex::new(Queue::new(UNUSED_MAX_IF_AWAITED))),
     precedence: CachePadded(Mutex::new(Queue::new(UNUSED_MAX_IF_EXHAUSTED))),
 };
@@ -79,8 +80,9 @@ pub struct Account {
     charged: CachePadded<AtomicIsize>,
     /// The sum of all [`Unfilled`] bytes.
     unfilled: CachePadded<AtomicUsize>,
+    /// The queues for each [`Need`].
     queue: CachePadded<Mutex<Queue>>,
-    /// The same for the links that a connection with [`Precedence`] awaits.
+    uncertain: CachePadded<Mutex<Queue>>,
     awaited: CachePadded<Mutex<Queue>>,
     precedence: CachePadded<Mutex<Queue>>,
 }
@@ -125,8 +127,9 @@ impl Account {
         if is_finishing && balance.is_exhausted() {
             self.queue.lock().renew();
         }
-        self.queue.lock().tick(now, balance);
-        self.awaited.lock().tick(now, balance);
+        for queue in self.admission_queues() {
+            queue.lock().tick(now, balance);
+        }
         // Precedence also applies on other nodes, which may be exhausted although this one is not.
         self.precedence.lock().tick(now, Balance { charged: balance.capacity, ..balance });
     }
@@ -134,7 +137,11 @@ impl Account {
     /// The number of connections that wait for admission.
     #[must_use]
     pub fn waiting(&self) -> usize {
-        self.queue.lock().waiting() + self.awaited.lock().waiting()
+        self.admission_queues().iter().map(|queue| queue.lock().waiting()).sum()
+    }
+
+    fn admission_queues(&self) -> [&Mutex<Queue>; 3] {
+        [&self.queue, &self.uncertain, &self.awaited]
     }
 
     /// Reports the rest of the calling worker's charges.
@@ -286,6 +293,8 @@ pub struct Pace {
     pub is_strict: bool,
     /// The turn has ended before such a request.
     pub needs_admission: bool,
+    /// That request has a small estimate: see [`Need::Uncertain`].
+    pub is_uncertain: bool,
 }
 
 impl Pace {
@@ -300,6 +309,7 @@ impl Pace {
                 .then(|| balance.small_reply_max() as u32),
             is_strict: balance.is_exhausted(),
             needs_admission: false,
+            is_uncertain: false,
         }
     }
 

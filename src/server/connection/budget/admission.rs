@@ -5,7 +5,7 @@ use std::task::Context;
 
 use super::{Connection, Endpoint};
 use crate::engine::Progress;
-use crate::state::account::{ACCOUNT, Holding, Pace};
+use crate::state::account::{ACCOUNT, Holding, Need, Pace};
 
 impl Connection {
     #[inline]
@@ -76,7 +76,12 @@ impl Connection {
         let budget = self.budget.as_mut()?;
         let ticket = (self.context.worker.borrow().clock.time().0, self.session.client.shared.id);
         let is_awaited = matches!(&self.endpoint, Endpoint::Link(link) if link.is_awaited());
-        budget.admission.set_awaited(is_awaited && self.backlog.is_none());
+        let is_uncertain = self.session.client.pace.is_some_and(|pace| pace.is_uncertain);
+        budget.admission.select_queue(match self.backlog {
+            None if is_awaited => Need::Awaited,
+            None if is_uncertain && held.is_small() => Need::Uncertain,
+            _ => Need::Large,
+        });
         let mut balance = ACCOUNT.balance();
         if has_precedence {
             balance.capacity = usize::MAX;

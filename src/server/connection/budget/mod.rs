@@ -4,13 +4,15 @@
 mod admission;
 mod portions;
 mod review;
+mod turns;
 
 use std::io::{self, IoSlice};
 use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll, ready};
 
+use self::turns::WriteTurn;
+use super::Connection;
 use super::endpoint::Endpoint;
-use super::{Connection, yield_to_others};
 use crate::resp::Parser;
 use crate::server::net::SocketBuffers;
 use crate::state::account::{
@@ -23,7 +25,7 @@ const SHRUNK_MAX: usize = 128 * 1024;
 const TURN_BYTES_MIN: usize = 16 * 1024;
 
 /// A connection's state in the account.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(super) struct Budget {
     charge: Charge,
     unfilled: Unfilled,
@@ -39,10 +41,10 @@ pub(super) struct Budget {
     read_ahead: usize,
     /// The account's portion when the task was last woken.
     pub portion: usize,
-    /// The bytes that have been written since then.
-    written: usize,
+    turn: WriteTurn,
     /// At most this much of the unsent output consists of pushes.
     pushed: usize,
+    largest_push: usize,
     /// The size of the latest push, until the connection has tried to send it.
     latest_push: Option<usize>,
     /// The number of the latest review, and the bytes that the client had taken and sent by then.
@@ -68,12 +70,12 @@ impl Budget {
     ) -> Poll<io::Result<usize>> {
         let wanted = slices.iter().map(|slice| slice.len()).sum();
         let mut room = match endpoint.socket() {
-            // A fast reader would otherwise keep the worker for hundreds of small writes. Pushes
-            // are exempt, because their publisher does not wait.
-            Some(_) if self.written >= self.portion.max(TURN_BYTES_MIN) + self.pushed => {
-                return yield_to_others(cx).map(|()| Ok(0));
+            Some(stream) => {
+                // Pushes that pile up extend the turn, because their publisher does not wait.
+                let piled_up = self.pushed.saturating_sub(self.largest_push);
+                ready!(self.turn.poll(cx, self.portion.max(TURN_BYTES_MIN) + piled_up));
+                ready!(self.socket.poll_room(stream, cx, (wanted, self.portion)))
             }
-            Some(stream) => ready!(self.socket.poll_room(stream, cx, (wanted, self.portion))),
             None => wanted,
         };
         let count = ready!(match slices {
@@ -89,7 +91,7 @@ impl Budget {
             }
         })?;
         self.socket.note_written(count);
-        self.written += count;
+        self.turn.note_written(count);
         self.is_stalled = false;
         Poll::Ready(Ok(count))
     }
@@ -108,17 +110,19 @@ pub(super) fn shrink_if_needed(parser: &mut Parser, is_waiting: bool) {
 impl Connection {
     /// Called whenever the task is woken. Without a limit, this is one load.
     #[inline(always)]
-    pub(super) fn follow_account(&mut self) {
+    pub(super) fn follow_account(&mut self, cx: &mut Context<'_>) {
         if self.budget.is_some() != ACCOUNT.is_on() {
             self.toggle_budget();
         }
         let Some(budget) = &mut self.budget else { return };
         budget.portion = ACCOUNT.balance().portion();
-        budget.written = 0;
         let review = ACCOUNT.reviews.load(Relaxed);
         let elapsed = review - std::mem::replace(&mut budget.review, review);
         if elapsed > 0 {
             self.review(elapsed.min(DELAYED_REVIEW_EVERY) as u32);
+        }
+        if let Some(budget) = &mut self.budget {
+            budget.turn.begin(cx);
         }
     }
 
@@ -172,7 +176,8 @@ impl Connection {
             || (budget.portion == PORTION_MIN && bytes > 2 * PORTION_MIN);
         let shared = &self.session.client.shared;
         shared.charged.store(if needs_review { bytes.max(1) as u64 } else { 0 }, Relaxed);
-        if needs_review && !budget.admission.is_waiting() && budget.delayed_reviews == 0 {
+        let is_queued = budget.admission.is_waiting() || budget.turn.is_queued();
+        if needs_review && !is_queued && budget.delayed_reviews == 0 {
             shared.is_delayed.store(false, Relaxed);
         }
     }

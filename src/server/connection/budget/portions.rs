@@ -50,6 +50,7 @@ impl Connection {
         }
         let len = self.unsent() - before;
         if let Some(budget) = &mut self.budget {
+            budget.largest_push = budget.largest_push.min(budget.pushed).max(len);
             budget.pushed += len;
             budget.latest_push = Some(len);
         }

@@ -34,12 +34,12 @@ impl Connection {
             _ => budget.delayed_reviews.saturating_sub(elapsed),
         };
         let has_credit = matches!(&self.endpoint, Endpoint::Link(link) if link.has_credit());
-        let waits_for_trunk = self.backlog.is_some() && (has_credit || budget.delayed_reviews > 0);
-        budget.is_stalled = !waits_for_trunk
+        let is_held_back = budget.delayed_reviews > 0 || budget.turn.is_queued();
+        let waits_to_write = self.backlog.is_some() && (has_credit || is_held_back);
+        budget.is_stalled = !waits_to_write
             && taken == before.0
             && (self.backlog.is_some() || budget.socket.unsent > 0);
-        let is_delayed =
-            if self.backlog.is_some() { budget.delayed_reviews > 0 } else { is_waiting };
+        let is_delayed = if self.backlog.is_some() { is_held_back } else { is_waiting };
         shared.is_delayed.store(is_delayed && !budget.is_stalled, Relaxed);
         if sent == before.1 {
             budget.admission.cancel_reservation();
@@ -50,7 +50,7 @@ impl Connection {
             false => budget.waited_reviews.saturating_sub(elapsed),
         };
         let waits_for_node = is_waiting
-            || waits_for_trunk
+            || waits_to_write
             || has_input
             || self.progress != Progress::NeedsInput
             || self.session.client.flags.contains(ClientFlags::BLOCKED);

@@ -21,8 +21,8 @@ const PLENTY: usize = 4 << 20;
 impl Gateway {
     /// Called whenever the task is woken.
     #[inline]
-    pub(super) fn follow_account(&mut self) {
-        self.home.follow_account();
+    pub(super) fn follow_account(&mut self, cx: &mut Context<'_>) {
+        self.home.follow_account(cx);
         let portion = self.portion();
         self.router.set_portion(if portion < PLENTY { portion } else { usize::MAX });
     }

@@ -111,7 +111,7 @@ impl Gateway {
         if self.home.suspended.is_some() {
             ready!(self.home.resume(cx));
         }
-        self.follow_account();
+        self.follow_account(cx);
         let outcome = self.serve(cx);
         self.settle(cx);
         outcome
