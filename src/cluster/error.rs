@@ -47,6 +47,8 @@ pub enum JobError {
     OtherOwner,
     #[error("Slot is already being imported on the target by a different migration")]
     AlreadyImporting,
+    #[error("The target is in a manual failover: repeat the migration when the failover has ended")]
+    TargetInFailover,
     #[error("slot migration not allowed on replica.")]
     NotOnReplica,
     #[error("all slot states must be STABLE to start a slot migration task.")]

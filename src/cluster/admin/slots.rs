@@ -71,20 +71,28 @@ pub fn flush_slots(cx: &mut Context, log: &mut ByLog) -> Result<(), AdminError> 
     Ok(())
 }
 
-/// Takes the slots of a lost shard as a new shard, so that no returning member counts as a copy.
-/// The epoch also beats one that the lost primary took without announcing it.
+/// Takes the slots of a lost primary without their keys. A node without slots begins a new shard,
+/// so that no returning member counts as a copy. The epoch also beats one that the lost primary
+/// took without announcing it.
 pub fn take_lost_slots(
     cx: &mut Context,
     slots: &SlotSet,
     caller: AdminContext<'_>,
 ) -> Result<(), AdminError> {
-    let me = cx.table.me();
-    let is_empty = me.slot_count == 0 && caller.keys.is_empty();
+    let begins_shard = cx.table.me().slot_count == 0;
+    let is_empty = match begins_shard {
+        true => caller.keys.is_empty(),
+        false => slots.iter().all(|slot| caller.keys.count_in_slot(slot) == 0),
+    };
     if !is_empty || !cx.is_guarantee_off() || slots.is_empty() {
         return Err(AdminError::CannotTakeLostSlots);
     }
     warn!(slots = slots.len(), ranges = %ranges_for_log(slots),
         "taking the slots of a lost shard, without its keys");
+    if !begins_shard {
+        slot_map::claim(cx, slots, ClaimEpoch::Overriding, Announce::Broadcast);
+        return Ok(());
+    }
     slot_map::claim(cx, slots, ClaimEpoch::Overriding, Announce::Takeover);
     let shard = ReplId::random(&mut cx.rng);
     cx.table.set_shard_id(cx.my_id(), shard);

@@ -70,9 +70,6 @@ fn is_complete(inventory: &Inventory<'_>, list: &Membership) -> bool {
 /// Takes a broken shard without data apart, instead of repairing its group. Its nodes become empty
 /// primaries. The replicas go first, so that none is left to follow a primary outside its group.
 pub(super) fn reset_broken_shard(inventory: &Inventory<'_>) -> Option<Plan> {
-    if inventory.live().any(Status::moves_slots) {
-        return None;
-    }
     for shard in inventory.shards().filter(|shard| shard.is_disposable() && shard.is_unused()) {
         let primary = shard.primary.live.filter(|primary| primary.lacks_quorum());
         for node in shard.replicas().chain(primary) {

@@ -39,7 +39,7 @@ fn refused_login(shard: &Shard<'_>) -> Option<String> {
 }
 
 fn missing_primary(shard: &Shard<'_>) -> Option<String> {
-    if !shard.is_down() || !shard.primary.entry.is_failing {
+    if !shard.is_down() || !shard.primary.is_dead() {
         return None;
     }
     Some(format!(

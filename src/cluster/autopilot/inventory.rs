@@ -52,7 +52,7 @@ pub(super) struct Shard<'a> {
     /// shard or migration. In a new cluster, slot 0 stands for all slots.
     is_redundant: bool,
     /// The primary has no quorum, and a live node has left its group. So it has missed the reset of
-    /// its shard, and perhaps the deletion of the keys that had moved before.
+    /// its shard, and perhaps the end of the migration that had drained it.
     is_remnant: bool,
 }
 

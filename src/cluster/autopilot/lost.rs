@@ -1,6 +1,6 @@
 //! `autopilot-give-up-lost`: a new primary for the slots of a shard that cannot elect one.
 //!
-//! The slots go to a replica with a valid copy, or else to an empty replica, or else to a spare.
+//! The slots go to a replica with a valid copy, or else to another member, or else to a spare.
 //! The lost shard may be the coordinator's. So every node runs this plan, and the one that the plan
 //! names sends the step.
 
@@ -96,7 +96,7 @@ impl<'a> Outage<'a> {
             return None;
         }
         let lost = format!("the lost shard of {}", self.shard.name());
-        if let Some(node) = self.empty_member() {
+        if let Some(node) = self.successor().or(self.empty_member()) {
             return Some(give_up(node, &lost, &self.slots));
         }
         if !self.side.majority.with_namesakes {
@@ -138,6 +138,13 @@ impl<'a> Outage<'a> {
         let doing =
             format!("promoting {} in place of the lost {}", node.me.name(), self.shard.name());
         Plan::step(node, Step::TakeOver, doing)
+    }
+
+    /// The member that has replaced the primary, but had not learned of its latest slots.
+    fn successor(&self) -> Option<&'a Status> {
+        let id = self.shard.primary.entry.id;
+        let shard = self.inventory.entries_of(id).find_map(|entry| entry.shard.as_ref())?;
+        self.inventory.live_owners().find(|node| node.me.shard.as_ref() == Some(shard))
     }
 
     /// A replica that can take the slots without keys. There is none while only other nodes reach a

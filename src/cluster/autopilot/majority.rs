@@ -55,12 +55,13 @@ fn is_owner(member: &Member<'_>, sender: &Status) -> bool {
         || (!member.is_live() && sender.entry(member.entry.id).is_some_and(Entry::has_slots))
 }
 
-/// The node that acts for the live ones: of those that know the most owners, the one with the
-/// lowest slot. That is usually the coordinator, if it is live.
+/// The node that acts for the live ones: of those that know the most owners and have the fewest
+/// broken links, the one with the lowest slot. That is usually the coordinator, if it is live.
 pub(super) fn sender<'a>(inventory: &Inventory<'a>) -> Option<&'a Status> {
     inventory.live().min_by_key(|node| {
         let first = node.me.slots.first().map_or(u16::MAX, |range| range.0);
-        (Reverse(node.owned_slot_count()), first, node.me.id)
+        let broken = node.others.iter().filter(|it| it.is_failing && !inventory.poll.is_dead(it));
+        (Reverse(node.owned_slot_count()), broken.count(), first, node.me.id)
     })
 }
 

@@ -83,10 +83,14 @@ fn is_reserved(inventory: &Inventory<'_>, node: &Status) -> bool {
 }
 
 /// Attaches a replica to its shard's primary again if the replica cannot recover by itself: it
-/// replicates from a lost node, or refuses the primary's log for data that no shard needs.
+/// replicates from a lost node, or refuses the primary's log for data that no shard needs. A
+/// member that has followed another shard's primary by mistake returns to its own leader.
 pub(super) fn reattach_replica(inventory: &Inventory<'_>) -> Option<Plan> {
     for shard in inventory.shards().filter(|shard| shard.primary.live.is_some()) {
         for node in shard.replicas() {
+            if let Some(own) = inventory.owners().find(|owner| has_strayed_from(owner, node)) {
+                return Some(replicate(node, own));
+            }
             let follows_lost_node = node.me.primary.is_some_and(|id| shard.has_lost(id));
             if follows_lost_node || (node.has_foreign_primary() && is_dispensable(inventory, node))
             {
@@ -95,6 +99,15 @@ pub(super) fn reattach_replica(inventory: &Inventory<'_>) -> Option<Plan> {
         }
     }
     None
+}
+
+/// Whether a replica refuses its primary's log, and the leader of `shard` lists it as a member.
+fn has_strayed_from(shard: &Shard<'_>, node: &Status) -> bool {
+    let Some(leader) = shard.primary.live else { return false };
+    node.has_foreign_primary()
+        && node.me.primary != Some(leader.me.id)
+        && supersedes(leader, node)
+        && leader.membership.as_ref().is_some_and(|list| list.listed.contains(&node.me.id))
 }
 
 /// Whether a replica may drop its data: it has no keys, or no shard needs them.

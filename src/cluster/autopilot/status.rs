@@ -49,6 +49,8 @@ pub struct Entry {
     pub zone: String,
     pub is_replica: bool,
     pub primary: Option<NodeId>,
+    /// The shard ID of a primary with slots. Release 0.3.0 does not report it.
+    pub shard: Option<String>,
     pub epoch: u64,
     /// The first and last slot of each range, in ascending order.
     pub slots: Vec<(u16, u16)>,
@@ -71,6 +73,7 @@ impl Entry {
             zone: node.gossip.announcement.zone.clone(),
             is_replica: node.is_replica(),
             primary: node.primary,
+            shard: node.shard.filter(|_| node.is_voter()).map(|id| id.to_string()),
             epoch: node.config_epoch.0,
             slots: Vec::new(),
             is_failing: node.has(NodeFlags::FAILING | NodeFlags::NOADDR),

@@ -75,7 +75,9 @@ impl Step {
             Step::Forget(id) => *id != me.id && node.knows(*id),
             Step::TakeOver => me.is_replica && node.may_lead(),
             Step::DropKeys => me.is_replica && node.too_old_for > 0,
-            Step::GiveUp { slots } => !slots.is_empty() && !me.has_slots() && !node.may_have_keys(),
+            Step::GiveUp { slots } => {
+                !slots.is_empty() && (me.has_slots() || !node.may_have_keys())
+            }
             Step::Migrate { to, .. } => me.has_slots() && *to != me.id && !node.is_migrating,
         }
     }

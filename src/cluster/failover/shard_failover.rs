@@ -110,8 +110,13 @@ fn obstacle(cx: &Context) -> Option<Obstacle> {
     let is_reached = |it: &&Node| {
         it.is_me() || cx.now.since(it.gossip.data_received) <= cx.settings.half_timeout()
     };
-    let reached = members(cx).filter_map(|id| cx.table.get(id)).filter(is_reached).count();
-    (2 * reached <= members(cx).count()).then_some(Obstacle::Isolated)
+    let reaches_most = |list: &[NodeId]| {
+        2 * list.iter().filter_map(|id| cx.table.get(*id)).filter(is_reached).count() > list.len()
+    };
+    // While one member replaces another, a majority of each list can be half of their union.
+    let reaches_current = cx.member().report.as_ref().is_some_and(|it| reaches_most(&it.members));
+    let listed: Vec<NodeId> = members(cx).collect();
+    (!reaches_current && !reaches_most(&listed)).then_some(Obstacle::Isolated)
 }
 
 fn members(cx: &Context) -> impl Iterator<Item = NodeId> {

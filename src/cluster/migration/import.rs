@@ -28,6 +28,10 @@ const GRANT_WHILE_DOWN: &str = "The target saw the cluster as down when the slot
 pub(super) fn establish(parts: &mut Parts<'_>, job: Job, slots: SlotSet) -> Result<(), JobError> {
     let Parts { cx, jobs, log, .. } = parts;
     export::may_migrate(cx)?;
+    // The replicas would not learn of the import, because the log is paused.
+    if cx.is_stepping_down() {
+        return Err(JobError::TargetInFailover);
+    }
     let id = job.id;
     let source = job.source;
     if source == cx.my_id() {

@@ -369,3 +369,37 @@ fn a_replica_of_release_0_3_0_gets_only_steps_that_it_knows() {
         assert_eq!(steps, if knows_resets { new } else { [Step::Leave, Step::Leave] });
     }
 }
+
+/// The state and the order of the node `me`, while the link between two nodes is broken.
+fn decide_without_link(nodes: &[Status], me: usize, link: [usize; 2]) -> (State, Option<Order>) {
+    let reaches = |from: usize, to: usize| {
+        !nodes[to].me.is_failing && [from, to] != link && [to, from] != link
+    };
+    let mut poll = Poll::default();
+    for from in (0..nodes.len()).filter(|it| reaches(me, *it)) {
+        let mut status = nodes[from].clone();
+        for to in (0..nodes.len()).filter(|to| *to != from) {
+            let mut entry = nodes[to].me.clone();
+            entry.is_failing = !reaches(from, to);
+            status.others.push(entry);
+        }
+        poll.add("10.0.0.1", status);
+    }
+    let decision = Pilot::default().decide(Millis(1), nodes[me].me.id, &poll, TIMEOUTS);
+    (decision.verdict.state, decision.order)
+}
+
+#[test]
+fn one_broken_link_neither_counts_as_damage_nor_prevents_a_takeover() {
+    let mut nodes = owners(3, &[5461, 5461, 5462, 0]);
+    nodes.iter_mut().for_each(|node| node.local.gives_up_lost = true);
+    nodes[3].me.is_replica = true;
+    nodes[3].me.primary = Some(nodes[1].me.id);
+    nodes[3].has_synced = true;
+    assert_eq!(decide_without_link(&nodes, 0, [0, 1]).0, State::Waiting);
+    nodes[1].me.is_failing = true;
+    for (link, expected) in [([0, 3], [false, true]), ([2, 3], [true, false])] {
+        let orders = [0, 2].map(|me| decide_without_link(&nodes, me, link).1);
+        assert_eq!(orders.map(|it| it.is_some_and(|it| it.step == Step::TakeOver)), expected);
+    }
+}

@@ -104,3 +104,34 @@ fn old_primary_of_a_drained_shard_returns_after_its_successor_was_reset() {
 fn paused_replica_needs_no_release_from_a_primary_that_was_reset() {
     recovers("Durable Merging; Pause of peer 3 at full sync: receiving #1");
 }
+
+#[test]
+fn promoted_replica_gets_the_slots_that_its_primary_took_just_before_it_died() {
+    recovers("Cache Growing; ZoneOutage of peer 1 at export: Stop #3");
+}
+
+#[test]
+fn paused_source_is_reset_after_its_successor_has_finished_the_migration() {
+    recovers("Durable Shrinking; Pause of partner at appended slots acquire #1");
+}
+
+#[test]
+fn member_that_takes_a_former_replica_for_its_successor_returns_to_its_leader() {
+    recovers("Durable Splitting; ZoneOutage of actor at migration: PauseSlots #3");
+}
+
+#[test]
+fn import_that_arrives_during_a_manual_failover_leaves_no_keys_on_the_replica() {
+    recovers(
+        "Cache Merging; Failover of actor at ordered Migrate #1; \
+         LostDisk of coordinator at export: Stop #1",
+    );
+}
+
+#[test]
+fn two_members_elect_a_leader_after_both_the_old_and_the_new_third_are_lost() {
+    recovers(
+        "Durable Replacing; Failover of actor at full sync: loaded #1; \
+         LostDisk of actor at appended slots state #1",
+    );
+}
