@@ -232,8 +232,9 @@ impl Fleet {
         if !has_left(node) {
             return;
         }
-        // A replica that was forgotten for a while may not have learned its primary's shard ID.
-        let stays = |it: &usize| !has_left(*it) || (*it != node && world.slot_count(*it) > 0);
+        // The leaving replica may have another shard ID than its leader, as after it was forgotten.
+        let is_serving = |it| world.slot_count(it) > 0 || self.is_acknowledging(it);
+        let stays = |it: &usize| !has_left(*it) || (*it != node && is_serving(*it));
         let rest = self.present().into_iter().filter(stays).map(|it| world.stored(it));
         let rest: Vec<_> = rest.filter(|it| it.data.lineage() == had.lineage).collect();
         // No step can foresee that the primary crashes after the poll.
