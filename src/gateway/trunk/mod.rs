@@ -26,6 +26,10 @@ pub use self::frame::{LinkId, PAYLOAD_MAX, Violation};
 const WINDOW: usize = 256 * 1024;
 /// While this many bytes wait for the socket, links wait for their turn to write.
 const OUTPUT_TARGET: usize = 256 * 1024;
+/// The waiting links share this many bytes for one turn each, so that a short reply does not wait
+/// for a thousand full frames. Each gets at least the minimum.
+const ROUND_TARGET: usize = 2 << 20;
+const TURN_MIN: usize = 4 * 1024;
 /// Only control frames can make the output exceed this, and only if the peer does not read.
 const OUTPUT_MAX: usize = 64 << 20;
 /// The capacity that an empty output keeps.
@@ -295,6 +299,7 @@ impl Trunk {
             && let Some((id, len)) = self.waiting.pop_front()
         {
             if let Some(link) = self.links.get_mut(&id) {
+                let len = len.min((ROUND_TARGET / (self.waiting.len() + 1)).max(TURN_MIN));
                 link.turn = Turn::Granted(len);
                 link.waker.wake_by_ref();
                 promised += len;
@@ -427,7 +432,7 @@ impl Trunk {
             // The driver may have granted many rounds of turns before their links could run.
             Turn::Granted(len_max) if is_overfull => {
                 link.turn = Turn::Waiting;
-                self.waiting.push_back((id, len_max));
+                self.waiting.push_front((id, len_max));
                 return Poll::Pending;
             }
             Turn::None => {}

@@ -142,6 +142,25 @@ fn links_take_turns_while_the_output_is_full() {
 }
 
 #[test]
+fn short_reply_waits_for_one_round_of_shorter_frames() {
+    for links in [20, 200, 1000] {
+        let (_, mut node, ids) = pair(links + 1);
+        let mut ahead = 0;
+        loop {
+            ahead += ids[1..].iter().map(|&id| fill(&mut node, id)).sum::<usize>();
+            if node.write(ids[0], &[IoSlice::new(b"+OK")], Waker::noop()).is_ready() {
+                break;
+            }
+            node.advance(node.output().len());
+        }
+        assert!(
+            ahead <= ROUND_TARGET.max(links * TURN_MIN) + 4 * OUTPUT_TARGET,
+            "{links}: {ahead}"
+        );
+    }
+}
+
+#[test]
 fn retired_trunk_finishes_with_its_last_link() {
     let (mut gateway, mut node, ids) = pair(2);
     node.refuse(ids[1], b"");
