@@ -137,6 +137,9 @@ pub struct Local {
     pub verdict: Verdict,
     pub is_loading: bool,
     pub has_keys: bool,
+    /// The replication thread has a primary. It learns of one after the node table does.
+    #[serde(skip)]
+    pub has_upstream: bool,
     /// On a replica whose link to its primary is down: the reason.
     pub link_problem: Option<String>,
     /// The link is down because the primary refuses this replica's login.
@@ -243,8 +246,11 @@ pub struct Status {
 
 impl Status {
     #[must_use]
-    pub fn of(machine: &Machine, local: Local, now: Millis) -> Status {
+    pub fn of(machine: &Machine, mut local: Local, now: Millis) -> Status {
         let table = machine.table();
+        if table.me().is_replica() && !local.has_upstream {
+            local.link_problem = Some("it is not in sync with its primary".to_owned());
+        }
         let jobs = machine.jobs();
         let former = &machine.shard_hard_state().group.former;
         let others = table.iter().filter(|node| !node.is_me() && !node.is_handshake());

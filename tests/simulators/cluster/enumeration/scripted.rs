@@ -1,5 +1,7 @@
 //! Named cases of faults that were fixed, and tests of the enumeration itself.
 
+use protocols::cluster::autopilot::{Local, Status};
+
 use super::scenario::{Change, Preset, Scenario};
 use super::trial::{Trial, replay};
 use crate::cluster::boundaries::violation;
@@ -134,4 +136,17 @@ fn two_members_elect_a_leader_after_both_the_old_and_the_new_third_are_lost() {
         "Durable Replacing; Failover of actor at full sync: loaded #1; \
          LostDisk of actor at appended slots state #1",
     );
+}
+
+#[test]
+fn replica_is_not_in_sync_before_its_replication_has_started() {
+    let mut trial = Trial::new(Scenario { preset: Preset::Cache, change: Change::Growing });
+    let actor = std::iter::from_fn(|| trial.next_points())
+        .flatten()
+        .find(|point| point.step == "took Replicate")
+        .expect("a node becomes a replica")
+        .actor;
+    let world = &trial.fleet.world;
+    let status = Status::of(world.machine(actor), Local::default(), world.now);
+    assert!(status.me.is_replica && status.local.link_problem.is_some());
 }

@@ -320,6 +320,7 @@ impl Fleet {
             verdict: verdict.unwrap_or_else(|| State::Working.because("polling the nodes")),
             is_loading: store.is_loading(),
             has_keys: !store.data.keys.is_empty(),
+            has_upstream: store.upstream.is_some(),
             link_problem: (!is_linked).then(|| "it is not in sync with its primary".to_owned()),
             functions: self.functions.get(&store.data.lineage()).copied().unwrap_or(0),
             ..Local::default()
