@@ -165,7 +165,7 @@ fn post(cx: &mut Ctx<'_>, command: Option<(Token, Admin)>) -> CmdResult<Reply> {
         let error = primary.last_error.as_ref().map(|it| format!(" (last error: {it})"));
         format!("it is not in sync with its primary{}", error.unwrap_or_default())
     });
-    let has_upstream = role.upstream.is_some();
+    let upstream = role.upstream.as_ref().and_then(|primary| primary.node);
     let shortage = role.upstream.as_ref().and_then(|primary| primary.shortage);
     drop(role);
     let digest = |source: &[u8]| crc_fast::checksum(crc_fast::CrcAlgorithm::Crc64Redis, source);
@@ -184,7 +184,7 @@ fn post(cx: &mut Ctx<'_>, command: Option<(Token, Admin)>) -> CmdResult<Reply> {
             ["NOAUTH", "WRONGPASS", "NOPERM"].iter().any(|code| it.contains(code))
         }),
         link_problem,
-        has_upstream,
+        upstream,
         memory_shortage: shortage
             .map(|it| MemoryShortage { limit: it.no_room.limit, remedy: it.remedy() }),
         shared_version: server.autopilot.overlay.load().document.version,

@@ -137,9 +137,9 @@ pub struct Local {
     pub verdict: Verdict,
     pub is_loading: bool,
     pub has_keys: bool,
-    /// The replication thread has a primary. It learns of one after the node table does.
+    /// The primary of the replication thread, which learns of a new one after the node table does.
     #[serde(skip)]
-    pub has_upstream: bool,
+    pub upstream: Option<NodeId>,
     /// On a replica whose link to its primary is down: the reason.
     pub link_problem: Option<String>,
     /// The link is down because the primary refuses this replica's login.
@@ -248,7 +248,8 @@ impl Status {
     #[must_use]
     pub fn of(machine: &Machine, mut local: Local, now: Millis) -> Status {
         let table = machine.table();
-        if table.me().is_replica() && !local.has_upstream {
+        let follows_primary = local.upstream.is_some() && local.upstream == table.me().primary;
+        if table.me().is_replica() && !follows_primary && local.link_problem.is_none() {
             local.link_problem = Some("it is not in sync with its primary".to_owned());
         }
         let jobs = machine.jobs();

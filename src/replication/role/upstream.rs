@@ -1,6 +1,6 @@
 //! A replica's view of its primary.
 
-use crate::base::Millis;
+use crate::base::{Millis, NodeId};
 use crate::replication::shortage::Shortage;
 
 /// The status of a replica's link to its primary.
@@ -44,6 +44,8 @@ pub struct Transfer {
 pub struct Upstream {
     pub host: String,
     pub port: u16,
+    /// The primary's ID in a cluster.
+    pub node: Option<NodeId>,
     pub link: LinkStatus,
     /// When the replica last received something from the primary.
     pub last_received: Millis,
@@ -66,6 +68,7 @@ impl Upstream {
         Upstream {
             host,
             port,
+            node: None,
             link: LinkStatus::Connect,
             last_received: now,
             down_since: None,

@@ -145,6 +145,9 @@ impl ReplicationLoop {
                 tracing::info!(%node, host, port, "connecting to the primary");
                 self.link.cluster_primary = Some(primary);
                 replicate_from(&self.server, host, port, old_data == OldData::SameShard);
+                if let Some(upstream) = &mut self.server.replication.lock().upstream {
+                    upstream.node = Some(node);
+                }
                 if old_data == OldData::Obsolete {
                     self.link.drop_obsolete_data();
                 }

@@ -1,7 +1,5 @@
 //! Named cases of faults that were fixed, and tests of the enumeration itself.
 
-use protocols::cluster::autopilot::{Local, Status};
-
 use super::scenario::{Change, Preset, Scenario};
 use super::trial::{Trial, replay};
 use crate::cluster::boundaries::violation;
@@ -139,14 +137,23 @@ fn two_members_elect_a_leader_after_both_the_old_and_the_new_third_are_lost() {
 }
 
 #[test]
-fn replica_is_not_in_sync_before_its_replication_has_started() {
-    let mut trial = Trial::new(Scenario { preset: Preset::Cache, change: Change::Growing });
-    let actor = std::iter::from_fn(|| trial.next_points())
-        .flatten()
-        .find(|point| point.step == "took Replicate")
-        .expect("a node becomes a replica")
-        .actor;
-    let world = &trial.fleet.world;
-    let status = Status::of(world.machine(actor), Local::default(), world.now);
-    assert!(status.me.is_replica && status.local.link_problem.is_some());
+fn replica_is_not_in_sync_before_it_follows_its_new_primary() {
+    // In the first change the node has no link yet, and in the second it still has its old one.
+    for (change, has_old_link) in [(Change::Growing, false), (Change::Merging, true)] {
+        let mut trial = Trial::new(Scenario { preset: Preset::Durable, change });
+        let actor = loop {
+            let points = trial.next_points().expect("a node gets a new primary");
+            let found = points.iter().find(|point| {
+                let store = trial.fleet.world.stored(point.actor);
+                point.step.starts_with("new primary") && store.link.is_some() == has_old_link
+            });
+            if let Some(point) = found {
+                break point.actor;
+            }
+        };
+        let mut status = trial.fleet.status(actor);
+        assert!(status.local.link_problem.take().is_some());
+        let report = violation(|| trial.fleet.check_status(actor, &status));
+        assert!(report.contains("a link that it does not have"), "{report}");
+    }
 }

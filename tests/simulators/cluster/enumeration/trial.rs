@@ -81,7 +81,9 @@ impl Trial {
                     *occurrence += 1;
                     Point { actor, step, occurrence: *occurrence }
                 });
-                return Some(points.collect());
+                let points: Vec<_> = points.collect();
+                points.iter().for_each(|point| self.poll_actor(point));
+                return Some(points);
             }
             if self.advance() && self.faults_until.is_none() {
                 let is_late = self.fleet.world.now.since(self.disturbed_at) > STEPS_END_AFTER;
@@ -89,6 +91,14 @@ impl Trial {
                     return None;
                 }
             }
+        }
+    }
+
+    /// Checks the answer to a poll that arrives right after the step, before the actor's other
+    /// threads have reacted. The autopilots' own polls hit that moment only by luck.
+    fn poll_actor(&self, point: &Point) {
+        if self.fleet.world.is_up(point.actor) {
+            self.fleet.check_status(point.actor, &self.fleet.status(point.actor));
         }
     }
 

@@ -253,6 +253,17 @@ impl Fleet {
         }
     }
 
+    /// Checks that a replica which reports no problem has a link to the primary that it names. The
+    /// planner counts such a replica as a copy of that primary's keys.
+    pub fn check_status(&self, node: usize, status: &Status) {
+        let store = self.world.stored(node);
+        let named = status.me.primary.and_then(|id| self.world.find(id));
+        let is_linked = store.upstream == named && store.link.iter().any(|link| link.is_up());
+        if status.me.is_replica && status.local.link_problem.is_none() && !is_linked {
+            self.fail(&format!("node {node} reports a link that it does not have"));
+        }
+    }
+
     /// Checks a coordinator's verdict against the status from which it has decided.
     pub fn check_verdict(&self, status: &Status, state: State) {
         if state == State::Ok && status.others.iter().any(|it| it.is_failing) {

@@ -306,7 +306,7 @@ impl Fleet {
     }
 
     /// A running node's reply to PEER STATUS.
-    fn status(&self, node: usize) -> Status {
+    pub fn status(&self, node: usize) -> Status {
         let Host { shape, driver, is_disk_full, .. } = &self.hosts[node];
         let store = self.world.stored(node);
         let is_linked = store.upstream.is_none() || store.link.iter().any(|link| link.is_up());
@@ -320,7 +320,7 @@ impl Fleet {
             verdict: verdict.unwrap_or_else(|| State::Working.because("polling the nodes")),
             is_loading: store.is_loading(),
             has_keys: !store.data.keys.is_empty(),
-            has_upstream: store.upstream.is_some(),
+            upstream: store.upstream.map(|it| self.world.stored(it).me),
             link_problem: (!is_linked).then(|| "it is not in sync with its primary".to_owned()),
             functions: self.functions.get(&store.data.lineage()).copied().unwrap_or(0),
             ..Local::default()
