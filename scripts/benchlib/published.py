@@ -15,6 +15,7 @@ from . import (
     footprint,
     gateway,
     guarantee,
+    neighbours,
     operations,
     probe,
     replication,
@@ -46,6 +47,7 @@ SECTIONS = [
     operations.MIGRATION,
     traces.SECTION,
     tail.SECTION,
+    neighbours.SECTION,
     gateway.SECTION,
 ]
 MIN_ROUNDS = 5
@@ -91,7 +93,7 @@ also with both peers; `large-key` measures only redpoll.
 | option | effect on a section |
 |---|---|
 | `--against COMMAND` | adds a server, which counts as a peer; the command contains `{port}` and `{dir}`. `guarantee` takes only builds of redpoll. `threads`, `documents`, `traces` and `gateway` take no other server |
-| `--only 'TEXT;…'` | selects rows of `cpu`, `commands`, `scripting`, `shapes`, `replication`, `guarantee`, `traces` and `tail` |
+| `--only 'TEXT;…'` | selects rows of `cpu`, `commands`, `scripting`, `shapes`, `replication`, `guarantee`, `traces`, `tail` and `neighbours` |
 | `--pipelines N,…` | sets the pipeline depths of `cpu`, `commands` and `scripting`. The last two end each pipeline with one more request, whose CPU time counts |
 | `--keys N` | sets the number of keys of `cpu`, `keys`, `snapshot`, `slots` and `tail` |
 | `--scale FACTOR`, `--rounds N` | multiplies the amount of work; sets the number of rounds |

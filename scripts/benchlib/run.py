@@ -1,6 +1,7 @@
 """The parameters of a benchmark run, and the interface of a section of the published page."""
 
 import contextlib
+import os
 import pathlib
 import sys
 import time
@@ -8,6 +9,7 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any, TypeVar
 
+from .client import BenchError
 from .server import Server
 
 OURS = "redpoll"
@@ -47,6 +49,12 @@ class Run:
         """Whether `name` contains one of the semicolon-separated texts of `--only`."""
         return any(part.lower() in name.lower() for part in (self.only or "").split(";"))
 
+    def selected(self, names: Sequence[str]) -> list[str]:
+        """The names that `--only` selects. Raises if it selects none."""
+        if not (found := list(filter(self.selects, names))):
+            raise BenchError(f"--only {self.only!r} selects none of: {'; '.join(names)}")
+        return found
+
     @contextlib.contextmanager
     def server(self, name: str, options: str = "", core: str | None = None) -> Iterator[Server]:
         server = Server(name, f"{self.templates[name]} {options}", core=core)
@@ -84,6 +92,17 @@ def rotated(items: Sequence[T], round_number: int) -> list[T]:
     """The order of the servers in one round: each round starts with another one."""
     first = round_number % len(items)
     return [*items[first:], *items[:first]]
+
+
+@contextlib.contextmanager
+def on_cores(cores: set[int]) -> Iterator[None]:
+    """Pins this thread, and the processes that it starts meanwhile."""
+    before = os.sched_getaffinity(0)
+    os.sched_setaffinity(0, cores)
+    try:
+        yield
+    finally:
+        os.sched_setaffinity(0, before)
 
 
 def cpu_ns(server: Server) -> int:

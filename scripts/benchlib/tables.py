@@ -12,7 +12,8 @@ def ratio(rounds: Rounds) -> float | None:
 
     Returns None if that peer has a value of zero or less.
     """
-    best = min((it for name, it in rounds.items() if name != OURS), key=statistics.median)
+    peers = (it for name, it in rounds.items() if name != OURS)
+    best = min(peers, key=statistics.median, default=[0.0])
     if min(best) <= 0:
         return None
     return statistics.median(ours / theirs for ours, theirs in zip(rounds[OURS], best))
