@@ -12,6 +12,7 @@ from . import (
     defrag,
     documents,
     drift,
+    flow_control,
     footprint,
     gateway,
     guarantee,
@@ -42,6 +43,7 @@ SECTIONS = [
     defrag.SECTION,
     operations.SNAPSHOT,
     replication.SECTION,
+    flow_control.SECTION,
     guarantee.SECTION,
     operations.FAILOVER,
     operations.MIGRATION,
@@ -92,8 +94,8 @@ also with both peers; `large-key` measures only redpoll.
 
 | option | effect on a section |
 |---|---|
-| `--against COMMAND` | adds a server, which counts as a peer; the command contains `{port}` and `{dir}`. `guarantee` takes only builds of redpoll. `threads`, `documents`, `traces` and `gateway` take no other server |
-| `--only 'TEXT;…'` | selects rows of `cpu`, `commands`, `scripting`, `shapes`, `replication`, `guarantee`, `traces`, `tail` and `neighbours` |
+| `--against COMMAND` | adds a server, which counts as a peer; the command contains `{port}` and `{dir}`. `guarantee` takes only builds of redpoll. `threads`, `documents`, `flow-control`, `traces` and `gateway` take no other server |
+| `--only 'TEXT;…'` | selects rows of `cpu`, `commands`, `scripting`, `shapes`, `replication`, `flow-control`, `guarantee`, `traces`, `tail` and `neighbours` |
 | `--pipelines N,…` | sets the pipeline depths of `cpu`, `commands` and `scripting`. The last two end each pipeline with one more request, whose CPU time counts |
 | `--keys N` | sets the number of keys of `cpu`, `keys`, `snapshot`, `slots` and `tail` |
 | `--scale FACTOR`, `--rounds N` | multiplies the amount of work; sets the number of rounds |

@@ -35,9 +35,9 @@ def offset(client: Client) -> int:
 
 
 @contextlib.contextmanager
-def pair(run: Run, name: str) -> Iterator[tuple[Server, Server]]:
+def pair(run: Run, name: str, options: str = OPTIONS) -> Iterator[tuple[Server, Server]]:
     """A primary and its online replica."""
-    with run.server(name, OPTIONS) as primary, run.server(name, OPTIONS) as replica:
+    with run.server(name, options) as primary, run.server(name, options) as replica:
         with Client(primary) as writer, Client(replica) as reader:
             reader.call("REPLICAOF", "127.0.0.1", primary.port)
             wait_until("the link", lambda: reader.info("replication")["master_link_status"] == "up")
@@ -85,6 +85,14 @@ def measure_catch_up(run: Run, name: str, elapsed: dict[str, Rounds], cpu: dict[
                     tables.record(cpu, column, {write: cpu_nanos})
 
 
+def pause_repeatedly(replica: Server, periods: int) -> None:
+    for _ in range(periods):
+        replica.process.send_signal(signal.SIGSTOP)
+        time.sleep(PERIOD_SECONDS * PAUSED_SHARE)
+        replica.process.send_signal(signal.SIGCONT)
+        time.sleep(PERIOD_SECONDS * (1 - PAUSED_SHARE))
+
+
 def measure_paused(run: Run, name: str, size: int) -> dict[str, float]:
     """What happens under a saturating writer to a replica that is paused most of the time."""
     periods = run.scaled(10, 2)
@@ -93,11 +101,7 @@ def measure_paused(run: Run, name: str, size: int) -> dict[str, float]:
         before = offset(writer)
         with subprocess.Popen(command, stdout=subprocess.DEVNULL) as generator:
             try:
-                for _ in range(periods):
-                    replica.process.send_signal(signal.SIGSTOP)
-                    time.sleep(PERIOD_SECONDS * PAUSED_SHARE)
-                    replica.process.send_signal(signal.SIGCONT)
-                    time.sleep(PERIOD_SECONDS * (1 - PAUSED_SHARE))
+                pause_repeatedly(replica, periods)
             finally:
                 generator.terminate()
         end = offset(writer)

@@ -1,0 +1,119 @@
+"""The recommended cache as a local cluster, with the settings of the Helm chart and the manual."""
+
+import contextlib
+import copy
+import re
+import shlex
+import subprocess
+from collections.abc import Iterator
+from dataclasses import dataclass
+
+from . import failover
+from .client import Client
+from .page import ROOT
+from .replication import wait_until
+from .run import OURS, Run
+from .server import Server, free_port
+
+SHARDS: int = failover.SHARDS
+# A hash tag in each shard.
+TAGS = ("{b}", "{c}", "{a}")
+# The settings that Valkey gets too.
+COMMON_SETTINGS = (
+    "maxmemory",
+    "repl-backlog-size",
+    "repl-diskless-sync-delay",
+    "cluster-node-timeout",
+    "cluster-require-full-coverage",
+    "shutdown-on-sigterm",
+)
+
+
+def is_redpoll(name: str) -> bool:
+    return name == OURS or name.startswith("other build")
+
+
+def valkey(run: Run) -> str:
+    return next(it for it in run.templates if it.startswith("Valkey"))
+
+
+def server_names(run: Run) -> list[str]:
+    """All builds of redpoll, and Valkey."""
+    return [*filter(is_redpoll, run.templates), valkey(run)]
+
+
+def settings(name: str, maxmemory: int) -> dict[str, str]:
+    """The chart's cache preset and the manual's directives for a cache, or Valkey's equivalents."""
+    preset = (ROOT / "packaging/helm/presets/cache.yaml").read_text()
+    pairs = []
+    for text in (preset, (ROOT / "packaging/helm/values.yaml").read_text()):
+        block = re.findall(r"(?ms)^config:\n(.*?)(?=^\S|\Z)", text)[0]
+        pairs += re.findall(r"(?m)^  ([\w-]+): (.*)", block)
+    manual = (ROOT / "docs/operating/autopilot.md").read_text()
+    pairs += re.findall(r"(?m)^([\w-]+) (.*)", manual.split("## A cache\n")[1].split("```")[1])
+    found = {setting: value.strip('"') for setting, value in pairs}
+    backlog_percent = int(re.findall(r"backlogPercent: (\d+)", preset)[0])
+    found["maxmemory"] = str(maxmemory)
+    found["repl-backlog-size"] = str(maxmemory * backlog_percent // 100)
+    if is_redpoll(name):
+        return found
+    own = {"maxmemory-policy": "allkeys-lru", "repl-diskless-load": "flush-before-load"}
+    return {it: found[it] for it in COMMON_SETTINGS} | own
+
+
+def options(config: dict[str, str]) -> str:
+    return shlex.join(it for name, value in config.items() for it in (f"--{name}", value))
+
+
+def info(node: Server, section: str) -> dict[str, str]:
+    with Client(node) as client:
+        return client.info(section)
+
+
+def start_again(node: Server, more_options: str = "") -> None:
+    """Starts a node that has exited, with its port and directory, and waits until it has loaded."""
+    assert isinstance(node.process.args, list)
+    command = [*node.process.args, *shlex.split(more_options)]
+    node.process = subprocess.Popen(command, stdout=node.log, stderr=subprocess.STDOUT)
+
+    def has_loaded() -> bool:
+        with contextlib.suppress(ConnectionError):
+            return info(node, "persistence")["loading"] == "0"
+        return False
+
+    wait_until(f"the restart of {node.name}", has_loaded)
+
+
+@dataclass(frozen=True)
+class Cluster:
+    # The initial primaries, then their replicas in the same order.
+    nodes: list[Server]
+    # The settings that each node got after its start, which a restart must repeat.
+    added: dict[Server, dict[str, str]]
+
+    def endpoint(self, node: Server) -> Server:
+        """The node with the port that applications use: that of its gateway, if it has one."""
+        endpoint = copy.copy(node)
+        endpoint.port = int(self.added[node].get("gateway-port", node.port))
+        return endpoint
+
+
+@contextlib.contextmanager
+def cluster(run: Run, name: str, config: dict[str, str]) -> Iterator[Cluster]:
+    """Forms the cluster by hand, which fixes the nodes' roles, and then enables the autopilot."""
+    template = f"{run.templates[name]} {options(config)}"
+    if is_redpoll(name):
+        template += " --cluster-secret secret-of-the-cache-benchmark"
+        template += f" --autopilot-shards {SHARDS} --autopilot-replicas 1"
+    formed = failover.Cluster(name, template, config["cluster-node-timeout"])
+    try:
+        added: dict[Server, dict[str, str]] = {node: {} for node in formed.nodes}
+        seeds = " ".join(f"127.0.0.1:{node.port}" for node in formed.nodes)
+        for node in formed.nodes if is_redpoll(name) else []:
+            added[node] = {"gateway-port": str(free_port()), "autopilot-seeds": seeds}
+            with Client(node) as client:
+                for setting in added[node].items():
+                    client.call("CONFIG", "SET", *setting)
+        yield Cluster(formed.nodes, added)
+    finally:
+        formed.stop()
