@@ -38,6 +38,11 @@ const NEAR: u64 = 32;
 /// The most that is evicted in advance for several requests. Their size overstates what they need
 /// if they also delete or overwrite values.
 const EVICTED_AHEAD_MAX: u64 = 128 * 1024;
+/// Writers keep `1 / RESERVE` of the limit free, up to [`RESERVE_MAX`]: see [`reserve_to_keep`].
+const RESERVE: u64 = 1024;
+const RESERVE_MAX: u64 = 1024 * 1024;
+/// A batch refills the reserve by at most this multiple of the bytes that it needs.
+const REFILL_FACTOR: u64 = 2;
 /// Usage may exceed the limit by `1 / SLACK` of it before writers ignore a round's time limit.
 const SLACK: u64 = 64;
 /// A round continues past its time limit only up to this many keys. That frees about 16 MB even if
@@ -144,7 +149,9 @@ impl EvictionDriver {
         let cost = server.memory.cost() * READ_SHARE;
         self.read_memory(&turn, READ_EVERY.max(Millis(cost.as_millis() as u64)));
         let meter = server.keyspace.accounting();
-        let excess = || (meter.used() + needed).saturating_sub(limit);
+        let reserve =
+            criteria(settings).map_or(0, |_| reserve_to_keep(limit, meter.used(), needed));
+        let excess = || (meter.used() + needed + reserve).saturating_sub(limit);
         if excess() > 0 {
             let until = started + round_duration(settings.maxmemory_eviction_tenacity);
             let is_urgent = || meter.used() + needed > ceiling;
@@ -245,6 +252,16 @@ impl EvictionDriver {
         }
         ended
     }
+}
+
+/// The bytes that should be free once a batch has taken the `needed` ones.
+///
+/// A sample of the allocator reveals, all at once, the growth that no command has reported. Without
+/// a reserve, the next request would evict hundreds of keys for it. With one, the following writes
+/// each evict a little more than they need.
+fn reserve_to_keep(limit: u64, used: u64, needed: u64) -> u64 {
+    let free = limit.saturating_sub(used + needed);
+    (limit / RESERVE).min(RESERVE_MAX).min(free.saturating_add(REFILL_FACTOR * needed))
 }
 
 /// Lets the thread that applies the primary's stream help defragmentation, as other writers do. A

@@ -13,6 +13,11 @@ fn local(policy: MaxmemoryPolicy) -> Local {
 
 /// Writes 1 KB values until they total twice the limit. Returns the number of refused writes.
 fn overfill(local: &mut Local, extra: &[&str]) -> usize {
+    overfill_to(local, LIMIT, extra)
+}
+
+/// As [`overfill`], on a node with another limit.
+fn overfill_to(local: &mut Local, limit: u64, extra: &[&str]) -> usize {
     let value = "v".repeat(1000);
     let mut refused = 0;
     for n in 0..2 * LIMIT / 1000 {
@@ -21,7 +26,7 @@ fn overfill(local: &mut Local, extra: &[&str]) -> usize {
         let reply = show(&local.run(&command));
         assert!(reply == "+OK" || reply == OOM, "{reply}");
         refused += usize::from(reply == OOM);
-        assert!(local.server.keyspace.accounting().used() <= LIMIT + 2048);
+        assert!(local.server.keyspace.accounting().used() <= limit + 2048);
     }
     refused
 }
@@ -50,6 +55,36 @@ fn every_policy_for_all_keys_keeps_to_the_limit() {
             local.server.keyspace.accounting().used() > LIMIT * 95 / 100,
             "no more than needed"
         );
+    }
+}
+
+#[test]
+fn writes_share_a_correction_of_the_estimate_unless_it_exceeds_the_reserve() {
+    const LARGE: u64 = 64 << 20;
+    let maxmemory_policy = MaxmemoryPolicy::AllkeysLru;
+    let settings = Settings {
+        maxmemory: LARGE,
+        maxmemory_policy,
+        maxmemory_eviction_tenacity: 100,
+        ..Settings::default()
+    };
+    let mut local = Local::with_settings(settings);
+    let server = std::sync::Arc::clone(&local.server);
+    let meter = server.keyspace.accounting();
+    meter.add_external((LARGE - LIMIT) as i64);
+    overfill_to(&mut local, LARGE, &[]);
+    let reserve = LARGE / RESERVE;
+    for (correction, is_shared) in [(reserve / 2, true), (reserve * 2, false)] {
+        meter.add_external(correction as i64);
+        let evictions = (0..100).map(|n| {
+            let before = evicted(&local);
+            local.run(&["SET", &format!("{correction}:{n}"), &"v".repeat(1000)]);
+            assert!(meter.used() <= LARGE);
+            evicted(&local) - before
+        });
+        let most = evictions.max().expect("there are writes");
+        assert_eq!(most <= 4, is_shared, "one write has evicted {most} keys");
+        assert!((LARGE - meter.used()).abs_diff(reserve) < 4096, "the reserve is refilled");
     }
 }
 

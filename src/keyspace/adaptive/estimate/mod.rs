@@ -237,10 +237,13 @@ impl Estimator {
         if self.records.is_full() && self.ranks() > 0 {
             let size = self.records.positions().len() * 2;
             let size = size.max(POSITIONS_STEP).min(self.positions_max());
-            self.records.rebuild(size, |it| !is_expired(*it, now));
-            if self.records.len() > size * 3 / 4 {
-                self.lower_rate();
+            let is_live = |it: &Record| !it.is_free() && !is_expired(*it, now);
+            if self.records.positions().iter().filter(|it| is_live(it)).count() > size * 3 / 4 {
+                self.dropped += 1;
             }
+            // A request waits for this, so the table is rebuilt only once.
+            let ranks = self.ranks();
+            self.records.rebuild(size, |it| is_live(it) && (it.tag as u8) < ranks);
         }
     }
 

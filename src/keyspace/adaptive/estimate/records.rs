@@ -45,7 +45,7 @@ impl Record {
         Record { packed: self.packed & !(1 << Stamp::BITS << cache), ..self }
     }
 
-    fn is_free(self) -> bool {
+    pub(super) fn is_free(self) -> bool {
         (self.packed >> Stamp::BITS).is_multiple_of(1 << CACHES)
     }
 }
