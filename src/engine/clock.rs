@@ -31,6 +31,12 @@ impl Clock {
         Clock { base: now() + CENTURY, unix_at_base: at }
     }
 
+    /// Whether the clock is [frozen](Clock::frozen) at this reading.
+    #[inline]
+    pub(super) fn is_frozen_at(&self, at: Instant) -> bool {
+        at < self.base
+    }
+
     /// Reads the system clock again, so that its adjustments take effect within one tick.
     pub fn resync(&mut self) {
         // Retry after a preemption between the two readings, which would put this clock ahead.

@@ -44,6 +44,21 @@ fn sockets_have_the_configured_backlog_and_keepalive() {
 }
 
 #[test]
+#[ignore = "needs ss"]
+fn keepalive_from_the_start_applies_until_it_is_turned_off() {
+    let server = start("--tcp-keepalive 3000");
+    let mut first = server.client();
+    ok(&mut first, "CONFIG SET tcp-keepalive 0");
+    let mut second = server.client();
+    second.check("PING => +PONG");
+    eventually("only the first connection has a timer", || {
+        let sockets = sockets(&server, "established");
+        let is_set = ["keepalive,49min", "keepalive,50min"].iter().any(|it| sockets.contains(it));
+        is_set && sockets.matches("timer:").count() == 1
+    });
+}
+
+#[test]
 fn large_files_are_synced_while_they_are_written() {
     let directory = tempfile::tempdir().expect("a directory");
     let counter = directory.path().join("syncs");

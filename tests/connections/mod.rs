@@ -5,6 +5,7 @@ mod messages;
 mod moving;
 mod pipelines;
 mod reply_limits;
+mod turns;
 mod waiting;
 mod workers;
 

@@ -46,8 +46,9 @@ macro_rules! newer {
             /// The longest member of such a set, in bytes.
             set_max_listpack_value: u64 = 64, Memory::SIGNED, AtRuntime + NO_EFFECT + NEWER;
 
-            /// The most connections that are accepted at a time.
-            max_new_connections_per_cycle: u32 = 10, Int(1..=1_000), AtRuntime + NO_EFFECT + NEWER;
+            /// The most connections that a port admits before the established connections of the
+            /// accepting worker get their turn. A TLS connection counts after its handshake.
+            max_new_connections_per_cycle: u32 = 10, Int(1..=1_000), AtRuntime + NEWER;
 
             /// The most connections with TLS that are accepted at a time.
             max_new_tls_connections_per_cycle: u32

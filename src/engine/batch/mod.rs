@@ -171,7 +171,7 @@ fn attempt(
         let locks = effects.retry.is_none().then_some(Locks { keys, needs, ticket: None });
         enqueue(queued, server, locks.map_or(Scope::WHOLE, |it| it.scope(client.db)), clock);
     }
-    let ran = outcome?;
+    let mut ran = outcome?;
     if ran.taken > 0 {
         let elapsed = clock.read().saturating_duration_since(ran.began);
         let deferred = effects.awaiting.and_then(|_| DeferredCommand::of(&steps[0], ran.began));
@@ -182,6 +182,9 @@ fn attempt(
         command_stats::record_batch(&account, &steps[..ran.taken], elapsed, is_answered);
         command_stats::record_traffic(&account, lane, steps, keys, elapsed, (requests, execution));
         session.deferred_command = deferred;
+        if !clock.is_frozen_at(ran.began) {
+            ran.elapsed = elapsed;
+        }
     }
     Ok(Some(ran))
 }
@@ -215,6 +218,7 @@ fn conclude(
     let taken = ran.taken;
     let view = ran.view;
     let began = ran.began;
+    session.spend(ran.elapsed);
     session.client.shared.commands.add(effects.calls);
     // Pushes and deferred replies are checked against the limit when they are sent.
     session.out.set_limit(usize::MAX);

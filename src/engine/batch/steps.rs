@@ -1,6 +1,6 @@
 //! Execution of a batch's requests. Each is run, queued for EXEC or rejected, and gets its reply.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use super::{pace, value_size};
 use crate::base::Millis;
@@ -50,6 +50,8 @@ pub(super) struct BatchOutcome {
     pub now: Millis,
     /// The time `now` on the monotonic clock.
     pub began: Instant,
+    /// The time for which the requests ran.
+    pub elapsed: Duration,
     /// The cluster as the commands saw it.
     pub view: Option<*const ClusterView>,
     /// See [`DeferredReplies::is_local`](crate::engine::wait::DeferredReplies::is_local).
@@ -74,6 +76,7 @@ impl BatchOutcome {
             tenure: Tenure::default(),
             now: cx.now,
             began: cx.began,
+            elapsed: Duration::ZERO,
             view: cx.view.map(std::sync::Arc::as_ptr),
             // `redis-cli --cluster add-node` restores functions before the node can have a replica.
             is_local: need.is_some() && cx.view.is_some_and(|view| view.is_unjoined()),

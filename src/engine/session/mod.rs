@@ -45,6 +45,8 @@ pub struct Session {
     pub(super) killed: bool,
     /// The connection's place among the writers that flow control delays.
     pub(super) write_turn: Option<Arc<WriteTurn>>,
+    /// The time that the batches of the current or latest turn have taken.
+    pub(super) turn_nanos: u32,
     /// The [`crate::state::replication::writer_queue::Estimate::excess`] for the connection's next
     /// write under flow control.
     pub(super) log_excess: Option<u32>,
@@ -71,6 +73,7 @@ impl Session {
             wakeup: None,
             killed: false,
             write_turn: None,
+            turn_nanos: 0,
             log_excess: None,
             queued: None,
             pending_stream: None,

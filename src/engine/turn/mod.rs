@@ -5,6 +5,7 @@ mod deferral;
 mod waits;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::batch;
 use super::session::Session;
@@ -19,6 +20,8 @@ use crate::state::account::SMALL_MAX;
 const PARSED_MAX: usize = 256;
 /// Requests run before other connections of the worker get their turn.
 const TURN_MAX: usize = 1024;
+/// A turn also ends once its batches have taken this long, because its commands may be slow.
+const TURN_NANOS_MAX: u32 = 1_000_000;
 /// A turn also ends with this many bytes of replies, so that a slow reader gets backpressure.
 const TURN_OUTPUT_MAX: usize = 1024 * 1024;
 /// The limits for parsed requests and for replies while slow readers have used up their memory.
@@ -51,6 +54,7 @@ impl Session {
     /// Runs what can be run now. Returns `None` if the turn must continue on a coroutine.
     pub(super) fn run_on(&mut self, worker: &mut Worker, stack: Stack<'_>) -> Option<Progress> {
         let mut turn = 0;
+        self.turn_nanos = 0;
         loop {
             let version = worker.server.acl.version();
             if version != self.client.user_version {
@@ -89,7 +93,8 @@ impl Session {
             let imports = self.client.flags.contains(ClientFlags::IMPORTS);
             // After a suspension, yield so that new mailbox messages are handled first.
             let was_suspended = stack.suspender().is_some_and(|it| it.has_suspended());
-            let ends_early = turn > 0 && (imports || self.has_enough_output(worker));
+            let ends_early =
+                turn > 0 && (imports || self.is_out_of_time() || self.has_enough_output(worker));
             if turn >= TURN_MAX || ends_early || self.needs_admission() || was_suspended {
                 return Some(Progress::Yielded);
             }
@@ -104,6 +109,21 @@ impl Session {
             // A request that waits for a reservation keeps the write turn from flow control.
             self.write_turn.take_if(|_| !matches!(self.wait, Some(Wait::Reservation(_))));
         }
+    }
+
+    /// Adds the duration of a batch to that of its turn.
+    #[inline]
+    pub(super) fn spend(&mut self, time: Duration) {
+        let nanos = if time.as_secs() == 0 { time.subsec_nanos() } else { u32::MAX };
+        self.turn_nanos = self.turn_nanos.saturating_add(nanos);
+    }
+
+    /// Whether the current or latest turn has used up its time. A primary's stream and the AOF have
+    /// no such limit, because no client shares their thread.
+    #[inline]
+    #[must_use]
+    pub fn is_out_of_time(&self) -> bool {
+        self.turn_nanos >= TURN_NANOS_MAX && !self.client.is_trusted()
     }
 
     #[inline]

@@ -4,7 +4,7 @@
 //! could not write `nodes.conf` or a snapshot, or connect to a peer.
 
 use std::fs;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use rlimit::Resource;
 
@@ -33,6 +33,8 @@ const CLIENTS_MIN: usize = 16;
 /// The number of descriptors left for clients after the node's own reserve. It is a static because
 /// the descriptor limit is process-wide.
 static CAPACITY: AtomicUsize = AtomicUsize::new(usize::MAX);
+/// The latest reading of the limit, which saves a system call per connection. Each tick renews it.
+static KNOWN_LIMIT: AtomicU64 = AtomicU64::new(0);
 
 /// The number of descriptors that the node itself needs.
 #[derive(Clone, Copy, Debug)]
@@ -143,13 +145,16 @@ pub(in crate::server) fn capacity() -> usize {
 }
 
 fn soft_limit() -> u64 {
-    Resource::NOFILE.get_soft().unwrap_or(u64::MAX)
+    let limit = Resource::NOFILE.get_soft().unwrap_or(u64::MAX);
+    KNOWN_LIMIT.store(limit, Ordering::Relaxed);
+    limit
 }
 
 /// Whether a client may keep this descriptor. The system always assigns the lowest free one, so at
 /// most those above it are free.
 pub(in crate::server) fn may_keep(descriptor: i32) -> bool {
-    u64::try_from(descriptor).is_ok_and(|descriptor| descriptor + LAST < soft_limit())
+    let fits = |limit| u64::try_from(descriptor).is_ok_and(|descriptor| descriptor + LAST < limit);
+    fits(KNOWN_LIMIT.load(Ordering::Relaxed)) || fits(soft_limit())
 }
 
 /// Raises the open file limit to `wanted` plus `spare`, or as far as possible. Returns the

@@ -90,6 +90,7 @@ impl Admitter {
     async fn accept_all(&self, listener: Listener) -> io::Result<()> {
         let is_tls = matches!(listener.service(), Some(Service::Tls | Service::GatewayTls));
         let is_gateway = matches!(listener.service(), Some(Service::Gateway | Service::GatewayTls));
+        let inherited = listener.inherited_keepalive();
         let mut handshakes = Handshakes::new(listener.attach()?, Port::Clients);
         let policy = || {
             let context = is_tls.then(tls::current).and_then(Result::ok);
@@ -98,13 +99,29 @@ impl Admitter {
         };
         let mut errors = AcceptErrors::default();
         loop {
-            match handshakes.accept_detached(policy).await {
-                Ok((socket, peer)) => {
-                    let origin = socket.origin(&peer);
-                    self.place(socket, origin, is_gateway);
+            let per_cycle = self.server.settings.load().max_new_connections_per_cycle;
+            for _ in 0..per_cycle {
+                match handshakes.accept_detached(policy).await {
+                    Ok((socket, peer)) => {
+                        self.keep_alive(&socket, inherited);
+                        let origin = socket.origin(&peer);
+                        self.place(socket, origin, is_gateway);
+                    }
+                    Err(error) => errors.pause_after(&error).await,
                 }
-                Err(error) => errors.pause_after(&error).await,
             }
+            // The runtime polls all other sockets before it resumes this task.
+            tokio::task::yield_now().await;
+        }
+    }
+
+    /// Applies `tcp-keepalive`, unless the socket has inherited that value from its listener.
+    fn keep_alive(&self, socket: &Socket, inherited: Duration) {
+        let wanted = Duration::from_secs(u64::from(self.server.settings.load().tcp_keepalive));
+        if wanted != inherited
+            && let Err(error) = socket.keep_alive(wanted)
+        {
+            tracing::debug!(%error, "keepalive not set");
         }
     }
 
@@ -164,12 +181,6 @@ impl Admitter {
         mut origin: Origin,
         serve: impl FnOnce(Socket, Origin) -> Order,
     ) {
-        let keepalive = Duration::from_secs(u64::from(self.server.settings.load().tcp_keepalive));
-        if !keepalive.is_zero()
-            && let Err(error) = socket.keep_alive(keepalive)
-        {
-            tracing::debug!(%error, "keepalive not set");
-        }
         origin.worker = self.server.clients.assign();
         self.workers[origin.worker].order(serve(socket, origin));
     }

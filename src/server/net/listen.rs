@@ -7,10 +7,13 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixListener;
 use std::path::Path;
+use std::time::Duration;
 
 use socket2::{Domain, Protocol, Type};
 
 use super::Listener;
+use super::listener::INHERITS_OPTIONS;
+use super::socket::keep_alive;
 use crate::config::Settings;
 
 const GROUPS_FILE: &str = "/etc/group";
@@ -120,6 +123,7 @@ pub(in crate::server) fn open_tcp(
     if port == 0 {
         return Ok(listeners);
     }
+    let keepalive = Duration::from_secs(u64::from(settings.tcp_keepalive));
     for bind in &settings.bind {
         let bind = String::from_utf8_lossy(bind);
         let (address, optional) = match bind.strip_prefix('-') {
@@ -127,7 +131,7 @@ pub(in crate::server) fn open_tcp(
             None => (&*bind, false),
         };
         let at = resolve(address, port)?;
-        match bind_tcp(at, backlog) {
+        match bind_tcp(at, backlog, keepalive) {
             Ok(listener) => listeners.push(Listener::Tcp(listener, service)),
             Err(cause) if optional && is_absent(&cause) => {
                 tracing::debug!(address, %cause, "optional bind address skipped");
@@ -198,13 +202,20 @@ fn resolve(address: &str, port: u16) -> Result<SocketAddr, ListenError> {
     found.next().ok_or_else(|| failed(io::ErrorKind::NotFound.into()))
 }
 
-fn bind_tcp(at: SocketAddr, backlog: i32) -> io::Result<TcpListener> {
+fn bind_tcp(at: SocketAddr, backlog: i32, keepalive: Duration) -> io::Result<TcpListener> {
     let socket = socket2::Socket::new(Domain::for_address(at), Type::STREAM, Some(Protocol::TCP))?;
     if at.is_ipv6() {
         socket.set_only_v6(true)?;
     }
     socket.set_reuse_address(true)?;
     socket.set_nonblocking(true)?;
+    if INHERITS_OPTIONS {
+        socket.set_tcp_nodelay(true)?;
+        // The setting allows longer times than the kernel does.
+        if let Err(error) = keep_alive(&socket, keepalive) {
+            tracing::debug!(%error, "keepalive not set");
+        }
+    }
     socket.bind(&at.into())?;
     socket.listen(backlog)?;
     Ok(socket.into())

@@ -3,6 +3,7 @@
 use std::io;
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::os::fd::OwnedFd;
+use std::time::Duration;
 
 use socket2::SockRef;
 use tokio::io::Interest;
@@ -10,6 +11,10 @@ use tokio::net::UnixListener;
 
 use super::listen::Service;
 use super::{Address, Socket};
+
+/// Whether an accepted socket has the TCP options of its listener. Setting them there saves five
+/// system calls per connection.
+pub(super) const INHERITS_OPTIONS: bool = cfg!(target_os = "linux");
 
 /// A listening socket that is not attached to a runtime yet.
 #[derive(Debug)]
@@ -36,6 +41,16 @@ impl Listener {
             Listener::Tcp(listener, _) => Address::Ip(listener.local_addr()?),
             Listener::Unix(listener) => Address::of_path(listener.local_addr()?.as_pathname()),
         })
+    }
+
+    /// The keepalive time with which accepted sockets start, or zero if they have no keepalive.
+    pub(in crate::server) fn inherited_keepalive(&self) -> Duration {
+        let Listener::Tcp(listener, _) = self else { return Duration::ZERO };
+        let socket = SockRef::from(listener);
+        match socket.keepalive() {
+            Ok(true) => socket.tcp_keepalive_time().unwrap_or_default(),
+            _ => Duration::ZERO,
+        }
     }
 
     /// A handle for closing the socket while another thread accepts from it.
@@ -93,7 +108,7 @@ impl Listening {
             Listening::Tcp(listener) => {
                 let (stream, peer) =
                     listener.async_io(Interest::READABLE, || accept_tcp(&listener.into())).await?;
-                if let Err(error) = stream.set_nodelay(true) {
+                if !INHERITS_OPTIONS && let Err(error) = stream.set_nodelay(true) {
                     tracing::debug!(%error, "could not set TCP_NODELAY");
                 }
                 Ok((Socket::Tcp(stream), Address::Ip(peer)))

@@ -100,7 +100,7 @@ impl Socket {
         socket.set_read_timeout(limit).and_then(|()| socket.set_write_timeout(limit))
     }
 
-    /// Enables TCP keepalive after `every` of silence. Does nothing on a Unix socket.
+    /// See [`keep_alive`]. Does nothing on a Unix socket.
     ///
     /// # Errors
     /// If the system rejects the option.
@@ -108,11 +108,7 @@ impl Socket {
         if let Socket::Unix(_) = self {
             return Ok(());
         }
-        let probes = TcpKeepalive::new()
-            .with_time(every)
-            .with_interval((every / 3).max(Duration::from_secs(1)))
-            .with_retries(3);
-        self.options().set_tcp_keepalive(&probes)
+        keep_alive(&self.options(), every)
     }
 
     /// Registers the socket with this thread's runtime.
@@ -134,6 +130,18 @@ impl Socket {
             Socket::Unix(stream) => SockRef::from(stream),
         }
     }
+}
+
+/// Enables TCP keepalive after `every` of silence, or disables it if that is zero.
+pub(super) fn keep_alive(socket: &socket2::Socket, every: Duration) -> io::Result<()> {
+    if every.is_zero() {
+        return socket.set_keepalive(false);
+    }
+    let probes = TcpKeepalive::new()
+        .with_time(every)
+        .with_interval((every / 3).max(Duration::from_secs(1)))
+        .with_retries(3);
+    socket.set_tcp_keepalive(&probes)
 }
 
 pub(super) fn origin(socket: &SockRef<'_>, tls: bool, peer: &Address) -> Origin {

@@ -50,6 +50,7 @@ impl Gateway {
             if home.suspended.is_some() {
                 return home.await_resumption(cx);
             }
+            self.turn.is_out_of_time = home.session.is_out_of_time();
         }
         let has_timed_out = home.progress == Progress::Waiting && home.has_timed_out(cx);
         if has_timed_out || (home.progress == Progress::Yielded && !home.held_up) {

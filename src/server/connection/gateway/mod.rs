@@ -65,6 +65,8 @@ struct Turn {
     has_skipped_input: bool,
     /// Work is left that needs no further wake-up.
     must_repeat: bool,
+    /// The home session has run for as long as a turn may take.
+    is_out_of_time: bool,
 }
 
 impl Turn {
@@ -209,7 +211,8 @@ impl Gateway {
             if !self.write_home() && !can_continue {
                 return Poll::Ready(());
             }
-            if self.router.out.len() >= LARGE_OUTPUT.min(self.portion()) {
+            if self.turn.is_out_of_time || self.router.out.len() >= LARGE_OUTPUT.min(self.portion())
+            {
                 break;
             }
         }
