@@ -117,10 +117,10 @@ class Memcached(Cache):
     READ, WRITE = b"mg %b v\r\n", b"ms %b %d\r\n"
     END, HIT, MISS = (b"mn\r\n", b"MN\r\n"), b"VA", b"EN"
 
-    def __init__(self, stack: contextlib.ExitStack) -> None:
-        port = free_port()
+    def __init__(self, stack: contextlib.ExitStack, *options: str) -> None:
+        self.port = port = free_port()
         words = ["memcached", "-l", "127.0.0.1", "-p", str(port), "-u", getpass.getuser()]
-        process = stack.enter_context(subprocess.Popen(words))
+        self.process = process = stack.enter_context(subprocess.Popen([*words, *options]))
         stack.callback(process.kill)
         for _ in range(600):
             with contextlib.suppress(ConnectionRefusedError):

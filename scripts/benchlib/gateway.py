@@ -29,7 +29,8 @@ NODE = "--cluster-enabled yes --cluster-secret secret-of-the-gateway-benchmark -
 PROXIES = {
     "twemproxy": (
         "nutcracker -a 127.0.0.1 -s SPARE -c",
-        "pool:\n  listen: 127.0.0.1:{port}\n  redis: true\n  servers:\n  - 127.0.0.1:OWNER:1",
+        "pool:\n  listen: 127.0.0.1:{port}\n  redis: true\n  distribution: modula\n"
+        "  servers:\n  - 127.0.0.1:OWNER:1",
     ),
     "HAProxy": (
         "haproxy -db -f",
@@ -47,13 +48,16 @@ class Path:
     port: int
 
 
-def proxy(name: str, owner: Server) -> Server:
+def proxy(name: str, *owners: Server) -> Server:
     command, config = PROXIES[name]
     program = command.split()[0]
     if not shutil.which(program):
         raise BenchError(f"{program} is not on the PATH: apt-get install {program}")
+    # The last line is repeated for each server.
+    *lines, last = config.splitlines()
+    config = "\n".join([*lines, *(last.replace("OWNER", str(it.port)) for it in owners)])
     script = f"echo '{config}' > {{dir}}/conf; exec {command} {{dir}}/conf"
-    script = script.replace("OWNER", str(owner.port)).replace("SPARE", str(free_port()))
+    script = script.replace("SPARE", str(free_port()))
     return Server(name, shlex.join(["sh", "-c", script]))
 
 
@@ -169,7 +173,11 @@ def render(data: Any) -> list[str]:
 
 def headline(data: Any) -> str:
     found = [ratio(it, LOCAL, OWN) for it in data["cpu"].values()]
-    return f"{min(found):.2f} to {max(found):.2f} of the own port's CPU time for a node's own slots"
+    forwarded = [ratio(it, FORWARDED, OWN) for it in data["cpu"].values()]
+    return (
+        f"{min(found):.2f} to {max(found):.2f} of the own port's CPU time for a node's own slots; "
+        f"forwarding adds {min(forwarded):.2f} to {max(forwarded):.2f} of it to the owner's time"
+    )
 
 
 SECTION = Section("gateway", "The gateway", measure, render, headline, is_optional=True)

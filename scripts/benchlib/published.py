@@ -10,6 +10,7 @@ from . import (
     compression,
     cpu,
     defrag,
+    deployment,
     documents,
     drift,
     flow_control,
@@ -18,7 +19,9 @@ from . import (
     guarantee,
     neighbours,
     operations,
+    outages,
     probe,
+    recovery,
     replication,
     scripting,
     tables,
@@ -30,6 +33,9 @@ from . import (
 from .run import Section
 
 SECTIONS = [
+    deployment.SECTION,
+    outages.SECTION,
+    recovery.SECTION,
     cpu.SECTION,
     commands.SECTION,
     threads.SECTION,
@@ -54,12 +60,23 @@ SECTIONS = [
 ]
 MIN_ROUNDS = 5
 README_SUMMARY = re.compile(r"(<!-- scripts/bench --publish -->\n).*?(<!-- end -->)", re.S)
-IN_README = ("cpu", "commands", "keys", "shapes", "compression", "drift", "slots")
+IN_README = (
+    "deployment",
+    "outages",
+    "cpu",
+    "commands",
+    "keys",
+    "shapes",
+    "compression",
+    "drift",
+    "flow-control",
+    "slots",
+)
 NOT_MEASURED = "Not measured yet; `scripts/bench --publish` measures it."
 REPRODUCING = """## Running the benchmarks
 
 `scripts/bench --publish` builds a release binary, measures, and writes this page, its charts and the README's summary.
-Do not edit those. It takes 25 to 50 minutes, and needs two idle cores, 5 GB of memory, and `redis-benchmark`. It uses
+Do not edit those. It takes 40 to 70 minutes, and needs two idle cores, 5 GB of memory, and `redis-benchmark`. It uses
 the peers that `scripts/test --setup` has installed (`REDPOLL_TEST_TOOLS`), or downloads them.
 
 The raw results of each section are stored in `target/bench`. A repeated run measures only the sections that are missing
@@ -74,6 +91,10 @@ or from another binary, and refuses to combine results of different machines or 
 
 The sections `compression` and `documents` need `--values DIRECTORY`. Each `.bin` file there is a sequence of values, each after its length as
 a little-endian 32-bit integer. The page quotes the directory's file `CREDIT`, if there is one.
+
+The sections `deployment`, `outages` and `flow-control` read their settings from the Helm chart's cache preset and from
+[the manual](operating/autopilot.md#a-cache). `deployment` includes twemproxy and memcached if `nutcracker` and
+`memcached` are on the PATH.
 
 The section `traces` needs `--traces DIRECTORY`, and includes memcached if that is installed. `gateway` needs
 twemproxy (`nutcracker`) and HAProxy. Without the stored results,
@@ -94,10 +115,10 @@ also with both peers; `large-key` measures only redpoll.
 
 | option | effect on a section |
 |---|---|
-| `--against COMMAND` | adds a server, which counts as a peer; the command contains `{port}` and `{dir}`. `guarantee` takes only builds of redpoll. `threads`, `documents`, `flow-control`, `traces` and `gateway` take no other server |
-| `--only 'TEXT;…'` | selects rows of `cpu`, `commands`, `scripting`, `shapes`, `replication`, `flow-control`, `guarantee`, `traces`, `tail` and `neighbours` |
+| `--against COMMAND` | adds a server, which counts as a peer; the command contains `{port}` and `{dir}`. `deployment`, `outages` and `guarantee` take only builds of redpoll. `threads`, `documents`, `flow-control`, `traces` and `gateway` take no other server |
+| `--only 'TEXT;…'` | selects rows of `outages`, `cpu`, `commands`, `scripting`, `shapes`, `replication`, `flow-control`, `guarantee`, `traces`, `tail` and `neighbours` |
 | `--pipelines N,…` | sets the pipeline depths of `cpu`, `commands` and `scripting`. The last two end each pipeline with one more request, whose CPU time counts |
-| `--keys N` | sets the number of keys of `cpu`, `keys`, `snapshot`, `slots` and `tail` |
+| `--keys N` | sets the number of keys of `recovery`, `cpu`, `keys`, `snapshot`, `slots` and `tail` |
 | `--scale FACTOR`, `--rounds N` | multiplies the amount of work; sets the number of rounds |
 
 `--keys` and `--pipelines` have no effect with `--publish` or `--update`. `--suite` also takes these aliases, and

@@ -78,7 +78,7 @@ def start_again(node: Server, more_options: str = "") -> None:
 
     def has_loaded() -> bool:
         with contextlib.suppress(ConnectionError):
-            return info(node, "persistence")["loading"] == "0"
+            return bool(node.call("DBSIZE").startswith(b":"))
         return False
 
     wait_until(f"the restart of {node.name}", has_loaded)

@@ -12,7 +12,7 @@ def ratio(rounds: Rounds) -> float | None:
 
     Returns None if that peer has a value of zero or less.
     """
-    peers = (it for name, it in rounds.items() if name != OURS)
+    peers = (it for name, it in rounds.items() if not name.startswith(OURS))
     best = min(peers, key=statistics.median, default=[0.0])
     if min(best) <= 0:
         return None

@@ -5,7 +5,19 @@ import pathlib
 import tempfile
 import unittest
 
-from benchlib import aliases, footprint, published, scripting, tables, traces, workloads
+from benchlib import (
+    aliases,
+    failover,
+    footprint,
+    outages,
+    published,
+    recipe,
+    scripting,
+    tables,
+    traces,
+    traffic,
+    workloads,
+)
 from benchlib.client import BenchError
 from benchlib.results import Results
 
@@ -40,6 +52,29 @@ class Aliases(unittest.TestCase):
         rows = [*(it.name for it in workloads.WORKLOADS), *scripting.CASES]
         for text in aliases.ROW_ALIASES.values():
             self.assertTrue(any(text in row for row in rows), text)
+
+
+class RecommendedCache(unittest.TestCase):
+    def test_settings_come_from_the_chart_and_the_manual(self) -> None:
+        ours = recipe.settings("redpoll", 1000)
+        self.assertEqual(ours["maxmemory-policy"], "allkeys-adaptive")
+        self.assertEqual(ours["save"], "")
+        self.assertLessEqual({"repl-diskless-load", "gateway-outage-timeout"}, set(ours))
+        theirs = recipe.settings("Valkey 9", 1000)
+        self.assertEqual(theirs["cluster-node-timeout"], ours["cluster-node-timeout"])
+        self.assertNotIn("gateway-outage-timeout", theirs)
+
+    def test_each_shard_has_a_tag(self) -> None:
+        shards = [failover.slot_of(it[1:-1]) * recipe.SHARDS // 16384 for it in recipe.TAGS]
+        self.assertEqual(shards, list(range(recipe.SHARDS)))
+
+    def test_values_cannot_be_counted_as_replies(self) -> None:
+        text = b"".join(traffic.values())
+        for protocol in (traffic.RESP, traffic.MEMCACHED):
+            self.assertFalse([it for it in protocol.reply_marks + protocol.error_mark if it in text])
+
+    def test_overlapping_errors_count_once(self) -> None:
+        self.assertEqual(outages.covered_seconds([(7, 8), (1, 4), (2, 3), (3, 5)]), 5)
 
 
 class Page(unittest.TestCase):
