@@ -206,7 +206,8 @@ def headline(data: Any) -> str:
     return (
         f"{statistics.geometric_mean(ratios):.2f} of the better peer's CPU time, as the geometric "
         f"mean of {len(ratios)} workloads (median {statistics.median(ratios):.2f}); "
-        f"{sum(it > 1 for it in ratios)} of them are above 1.0"
+        f"{sum(it > 1 for it in ratios)} of them are above 1.0, including "
+        f"{tables.tie_count(sorted_rows(data, above=1).values())} ties"
     )
 
 
@@ -223,8 +224,8 @@ def render(data: Any) -> list[str]:
             a batch does not. The lowest ratios are those of COPY, because redpoll shares a large
             collection until one side changes it. A workload fails on an error reply, or if its replies drift.
             `scripts/bench --suite commands` prints all ratios in about 15 minutes, and
-            `--only 'ZADD;bitmap'` selects workloads by name."""),
-        *(tables.comparison("above 1.0, nanoseconds per operation", slower) if slower else []),
+            `--only 'ZADD;bitmap'` selects workloads by name. The table has the ratios above 1.0."""),
+        *(tables.comparison("nanoseconds per operation", slower) if slower else []),
     ]
 
 

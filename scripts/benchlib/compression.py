@@ -150,8 +150,7 @@ def cpu_table(rows: dict[str, Rounds]) -> list[str]:
         peer = min(peers, key=lambda name: statistics.median(peers[name]))
         cells = [tables.median(rounds, name) for name in (COMPRESSED, OURS, peer)]
         for other in (OURS, peer):
-            pairs = zip(rounds[COMPRESSED], rounds[other], strict=True)
-            cells.append(f"{statistics.median(ours / theirs for ours, theirs in pairs):.2f}")
+            cells.append(tables.ratio_text(rounds[COMPRESSED], rounds[other]))
         lines.append(f"| {label} | {' | '.join(cells)} |")
     return [*lines, ""]
 

@@ -169,7 +169,8 @@ def render(data: Any) -> list[str]:
         "| command | µs of CPU | compared with | µs of CPU | ratio |",
         "|---|--:|---|--:|--:|",
         *(
-            f"| {name} | {cpu[name]:.2f} | {other} | {cpu[other]:.2f} | {cpu_ratio(data, name):.2f} |"
+            f"| {name} | {cpu[name]:.2f} | {other} | {cpu[other]:.2f} | "
+            f"{tables.ratio_text(data['cpu'][name], data['cpu'][other])} |"
             for name, other in PAIRS.items()
         ),
         "",

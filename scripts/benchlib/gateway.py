@@ -155,13 +155,14 @@ def ratio(rounds: Rounds, name: str, other: str) -> float:
 def render(data: Any) -> list[str]:
     pairs = {"own slot / own port": (LOCAL, OWN)}
     pairs |= {f"forwarded / {it}": (FORWARDED, it) for it in PROXIES}
-    ratios = {
-        label: {name: [ratio(rounds, *pair)] for name, pair in pairs.items()}
-        for label, rounds in data["cpu"].items()
-    }
+    ratios = [f"| ratio | {' | '.join(pairs)} |", "|---" + "|--:" * len(pairs) + "|"]
+    for label, rounds in data["cpu"].items():
+        cells = (tables.ratio_text(rounds[name], rounds[other]) for name, other in pairs.values())
+        ratios.append(f"| {label} | {' | '.join(cells)} |")
     return [
         *tables.comparison("nanoseconds per request", data["cpu"], has_ratio=False),
-        *tables.comparison("ratio", ratios, has_ratio=False),
+        *ratios,
+        "",
         *tables.comparison("latency and memory", data["other"], has_ratio=False),
         *tables.paragraph(f"""
             The measured process runs on one core. `redis-benchmark` runs on another, with

@@ -59,6 +59,7 @@ SECTIONS = [
     gateway.SECTION,
 ]
 MIN_ROUNDS = 5
+LOSSES_IN_SUMMARY = 5
 README_SUMMARY = re.compile(r"(<!-- scripts/bench --publish -->\n).*?(<!-- end -->)", re.S)
 IN_README = (
     "deployment",
@@ -144,6 +145,18 @@ def summary(records: dict[str, Any], for_readme: bool = False) -> list[str]:
     return items
 
 
+def losses(records: dict[str, Any]) -> list[str]:
+    """A list item with the largest losses. It reads the rendered tables, so it agrees with them."""
+    found = [
+        (ratio, f"  - {section.title} ({heading}): {ratio:.2f} for *{label}*.")
+        for section in SECTIONS
+        if section.name in records
+        for ratio, heading, label in tables.largest_losses(section.render(records[section.name]["data"]))
+    ]
+    items = [item for _, item in sorted(found, reverse=True)[:LOSSES_IN_SUMMARY]]
+    return ["- The largest losses, as ratios, with at most one from each table:", *items] if items else []
+
+
 def commits(records: dict[str, Any]) -> str:
     """The commit that was measured or, if there are several, each with its sections."""
     titles: dict[str, list[str]] = {}
@@ -171,6 +184,11 @@ def method(records: dict[str, Any]) -> list[str]:
         a latency of tens of milliseconds can be a stall of the machine. GET latency is measured at
         {probe.RATE:,} requests a second, from the moment at which a request was due. The memory
         sections run once, concurrently. An MB is 2^20 bytes.""")
+    lines += tables.paragraph(f"""
+        A ratio is *a tie* if it is within {tables.TOLERANCE:.0%} of 1, or if each side won a round;
+        one round in eight may be an outlier. Where a ratio differs by more than
+        {tables.TOLERANCE:.0%} from the quotient of its row's medians, the row also shows the range of
+        the rounds' ratios.""")
     if origin["scale"] != 1 or rounds < MIN_ROUNDS:
         lines += [f"**Trial run** at scale {origin['scale']}: do not rely on these figures.", ""]
     return lines
@@ -224,5 +242,5 @@ def update_section(path: pathlib.Path, section: Section, data: Any, origin: dict
 
 
 def write_readme_summary(path: pathlib.Path, records: dict[str, Any]) -> None:
-    items = "".join(f"{item}\n" for item in summary(records, for_readme=True))
+    items = "".join(f"{item}\n" for item in summary(records, for_readme=True) + losses(records))
     path.write_text(README_SUMMARY.sub(lambda it: it[1] + items + it[2], path.read_text()))

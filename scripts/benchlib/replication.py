@@ -134,7 +134,10 @@ def speedup(data: Any, write: str) -> float:
 
 
 def render(data: Any) -> list[str]:
-    gains = ", ".join(f"{speedup(data, it):.2f} for {it}" for it in data["elapsed"])
+    gains = "; ".join(
+        f"{tables.ratio_text(it[f'{OURS}, 1 thread'], it[f'{OURS}, 2 threads'])} for {write}"
+        for write, it in data["elapsed"].items()
+    )
     return [
         *tables.comparison("catching up, ns per command", data["elapsed"], has_ratio=False),
         *tables.comparison("the replica's CPU, ns per command", data["cpu"], has_ratio=False),

@@ -1,22 +1,69 @@
 """Statistics over rounds, and Markdown tables that compare redpoll with its peers."""
 
+import re
 import statistics
 import textwrap
 from collections.abc import Iterable, Mapping
 
 from .run import OURS, Rounds
 
+# Figures that differ by no more than this share count as equal.
+TOLERANCE = 0.02
 
-def ratio(rounds: Rounds) -> float | None:
-    """The median of the rounds' ratios of redpoll to the peer with the lowest median.
 
-    Returns None if that peer has a value of zero or less.
-    """
+def better_peer(rounds: Rounds) -> list[float] | None:
+    """The rounds of the peer with the lowest median, unless it has a value of zero or less."""
     peers = (it for name, it in rounds.items() if not name.startswith(OURS))
     best = min(peers, key=statistics.median, default=[0.0])
-    if min(best) <= 0:
-        return None
-    return statistics.median(ours / theirs for ours, theirs in zip(rounds[OURS], best))
+    return best if min(best) > 0 else None
+
+
+def round_ratios(ours: list[float], theirs: list[float]) -> list[float]:
+    return sorted(one / other for one, other in zip(ours, theirs))
+
+
+def ratio(rounds: Rounds) -> float | None:
+    """The median of the rounds' ratios of redpoll to the better peer."""
+    best = better_peer(rounds)
+    return statistics.median(round_ratios(rounds[OURS], best)) if best else None
+
+
+def is_tie(ours: list[float], theirs: list[float]) -> bool:
+    """Whether the ratio is close to 1, or the rounds disagree on which side is ahead."""
+    found = round_ratios(ours, theirs)
+    # Without this allowance, more rounds would make a tie more likely.
+    outliers = len(found) // 8
+    is_close = abs(statistics.median(found) - 1) <= TOLERANCE
+    return is_close or found[outliers] <= 1 <= found[-1 - outliers]
+
+
+def tie_count(rows: Iterable[Rounds]) -> int:
+    return sum(is_tie(it[OURS], best) for it in rows if (best := better_peer(it)))
+
+
+def ratio_text(ours: list[float], theirs: list[float]) -> str:
+    """A ratio as every table prints it: in bold, or else marked as a tie.
+
+    The rounds' range follows if dividing the printed medians gives another result.
+    """
+    found = round_ratios(ours, theirs)
+    middle = statistics.median(found)
+    one, other = (float(number(statistics.median(it)).replace(",", "")) for it in (ours, theirs))
+    text = f"{middle:.2f}, a tie" if is_tie(ours, theirs) else f"**{middle:.2f}**"
+    if len(found) > 1 and abs(one - middle * other) > TOLERANCE * one:
+        text += f" (rounds: {found[0]:.2f} to {found[-1]:.2f})"
+    return text
+
+
+def largest_losses(lines: list[str]) -> list[tuple[float, str, str]]:
+    """The ratio, heading and row of the largest loss in each `comparison` table. No tie is a loss."""
+    found = []
+    table = rf"(?m)^\| ([^|]*) \| {OURS} \|.* ratio \|\n((?:\|.*\n)+)"
+    for heading, body in re.findall(table, "\n".join(lines)):
+        rows = re.findall(r"(?m)^\| ([^|]*) \|.*\*\*([\d.]+)\*\*", body)
+        if losses := [(float(it), heading, label) for label, it in rows if float(it) > 1]:
+            found.append(max(losses))
+    return found
 
 
 def ratios(rows: Iterable[Rounds]) -> list[float]:
@@ -25,9 +72,11 @@ def ratios(rows: Iterable[Rounds]) -> list[float]:
 
 def span(rows: Iterable[Rounds]) -> str:
     """The range of the rows' ratios, as text."""
+    rows = list(rows)
     found = ratios(rows)
     low, high = f"{min(found):.2f}", f"{max(found):.2f}"
-    return low if low == high else f"{low} to {high}"
+    text = low if low == high else f"{low} to {high}"
+    return f"{text} (a tie)" if tie_count(rows) == len(found) else text
 
 
 def number(value: float) -> str:
@@ -50,8 +99,8 @@ def comparison(heading: str, rows: Mapping[str, Rounds], has_ratio: bool = True)
     for label, rounds in rows.items():
         cells = [median(rounds, name) if name in rounds else "n/a" for name in names]
         if has_ratio:
-            found = ratio(rounds)
-            cells.append("n/a" if found is None else f"**{found:.2f}**")
+            best = better_peer(rounds)
+            cells.append(ratio_text(rounds[OURS], best) if best else "n/a")
         lines.append(f"| {' | '.join([label, *cells])} |")
     return [*lines, ""]
 

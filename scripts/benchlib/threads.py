@@ -43,7 +43,8 @@ def render(data: Any) -> list[str]:
     lines = [f"| requests per second | 1 worker | {threads} workers | speedup |", "|---|--:|--:|--:|"]
     for row in data["rows"]:
         one, several = (tables.number(statistics.median(row[it])) for it in ("one", "several"))
-        lines.append(f"| {row['workload']} | {one} | {several} | **{speedup(row):.2f}** |")
+        ratio = tables.ratio_text(row["several"], row["one"])
+        lines.append(f"| {row['workload']} | {one} | {several} | {ratio} |")
     return [
         *tables.paragraph(f"""
             Without sockets, {headline(data)}. `redpoll bench-threads` feeds pipelines of 16 requests

@@ -89,6 +89,27 @@ class Page(unittest.TestCase):
         rounds = {"redpoll": [1, 6, 4], "A": [2, 3, 16], "B": [1, 9, 9]}
         self.assertEqual(tables.ratio(rounds), 0.5)
 
+    def test_ratio_agrees_with_its_row_or_shows_the_spread(self) -> None:
+        self.assertEqual(tables.ratio_text([1, 2, 3], [2, 4, 9]), "**0.50**")
+        self.assertEqual(tables.ratio_text([1, 2, 8], [2, 8, 10]), "**0.50** (rounds: 0.25 to 0.80)")
+
+    def test_ratio_within_the_noise_is_a_tie(self) -> None:
+        self.assertEqual(tables.ratio_text([101], [100]), "1.01, a tie")
+        self.assertEqual(tables.ratio_text([9] + [12] * 4, [10] * 5), "1.20, a tie")
+        self.assertEqual(tables.ratio_text([9] + [12] * 8, [10] * 9), "**1.20**")
+        self.assertEqual(tables.span([{"redpoll": [101], "A": [100]}]), "1.01 (a tie)")
+
+    def test_variant_of_redpoll_is_no_peer(self) -> None:
+        self.assertEqual(tables.ratio({"redpoll": [2], "redpoll, other": [1], "A": [4]}), 0.5)
+
+    def test_readme_names_the_largest_loss_that_is_no_tie(self) -> None:
+        ours = {"win": [1, 1, 1], "small": [3, 3, 3], "large": [4, 4, 4], "noisy": [1, 9, 9]}
+        rows = {label: {"redpoll": it, "A": [2, 2, 2]} for label, it in ours.items()}
+        readme = self.directory / "README.md"
+        readme.write_text("<!-- scripts/bench --publish -->\n<!-- end -->")
+        published.write_readme_summary(readme, {"keys": {"data": KEYS | {"rows": rows}}})
+        self.assertIn(":\n  - Bytes per key (value): 2.00 for *large*.\n<!--", readme.read_text())
+
     def test_page_and_readme_are_rendered_from_stored_results(self):
         text = published.page_text(self.results.load())
         self.assertIn("| 8 bytes | 40.0 | 80.0 | 50.0 | **0.80** |", text)
