@@ -23,6 +23,7 @@ from . import (
     probe,
     recovery,
     replication,
+    scaling,
     scripting,
     tables,
     tail,
@@ -39,6 +40,7 @@ SECTIONS = [
     cpu.SECTION,
     commands.SECTION,
     threads.SECTION,
+    scaling.SECTION,
     tls.SECTION,
     scripting.SECTION,
     footprint.KEYS,
@@ -101,6 +103,11 @@ The section `traces` needs `--traces DIRECTORY`, and includes memcached if that 
 twemproxy (`nutcracker`) and HAProxy. Without the stored results,
 `scripts/bench --suite NAME --update` replaces one section of this page, which then names its own commit and machine.
 
+To check on a larger machine how redpoll scales, run `scripts/bench --suite scaling`. It measures throughput over sockets
+with 1, 2, 4… workers, up to the number of cores, against Valkey with as many `io-threads`. Each count takes about 40
+seconds. On fewer than eight cores it prints the figures but no conclusion, because the load generators need half of the
+cores. It counts a hyperthread as a core; to choose the cores, start it with `taskset`.
+
 `scripts/bench --suite NAME,…` runs sections or the following suites without changing this page, and writes the results
 to `target/bench/suites.md` or to `--out`. The suites compare with the `redis-server` on the PATH, and with `--peers`
 also with both peers; `large-key` measures only redpoll.
@@ -116,10 +123,10 @@ also with both peers; `large-key` measures only redpoll.
 
 | option | effect on a section |
 |---|---|
-| `--against COMMAND` | adds a server, which counts as a peer; the command contains `{port}` and `{dir}`. `deployment`, `outages` and `guarantee` take only builds of redpoll. `threads`, `documents`, `flow-control`, `traces` and `gateway` take no other server |
-| `--only 'TEXT;…'` | selects rows of `outages`, `cpu`, `commands`, `scripting`, `shapes`, `replication`, `flow-control`, `guarantee`, `traces`, `tail` and `neighbours` |
+| `--against COMMAND` | adds a server, which counts as a peer; the command contains `{port}` and `{dir}`. `deployment`, `outages`, `scaling` and `guarantee` take only builds of redpoll. `threads`, `documents`, `flow-control`, `traces` and `gateway` take no other server |
+| `--only 'TEXT;…'` | selects rows of `outages`, `cpu`, `commands`, `scaling`, `scripting`, `shapes`, `replication`, `flow-control`, `guarantee`, `traces`, `tail` and `neighbours` |
 | `--pipelines N,…` | sets the pipeline depths of `cpu`, `commands` and `scripting`. The last two end each pipeline with one more request, whose CPU time counts |
-| `--keys N` | sets the number of keys of `recovery`, `cpu`, `keys`, `snapshot`, `slots` and `tail` |
+| `--keys N` | sets the number of keys of `recovery`, `cpu`, `scaling`, `keys`, `snapshot`, `slots` and `tail` |
 | `--scale FACTOR`, `--rounds N` | multiplies the amount of work; sets the number of rounds |
 
 `--keys` and `--pipelines` have no effect with `--publish` or `--update`. `--suite` also takes these aliases, and

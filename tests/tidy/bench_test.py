@@ -12,6 +12,7 @@ from benchlib import (
     outages,
     published,
     recipe,
+    scaling,
     scripting,
     tables,
     traces,
@@ -75,6 +76,26 @@ class RecommendedCache(unittest.TestCase):
 
     def test_overlapping_errors_count_once(self) -> None:
         self.assertEqual(outages.covered_seconds([(7, 8), (1, 4), (2, 3), (3, 5)]), 5)
+
+
+class Scaling(unittest.TestCase):
+    def text(self, cores: int, busy_percent: int = 50) -> str:
+        counts = scaling.thread_counts(cores)
+        rate = {str(it): {"redpoll": [it], "Valkey": [2]} for it in counts}
+        busy = {str(it): {"redpoll": [busy_percent]} for it in counts}
+        data = {"cores": cores, "keys": 1, "valkey": "Valkey"}
+        return " ".join(scaling.render(data | {"workloads": {"GET": {"rate": rate, "busy": busy}}}))
+
+    def test_threads_double_up_to_the_cores(self) -> None:
+        self.assertEqual(scaling.thread_counts(12), [1, 2, 4, 8, 12])
+
+    def test_conclusion_needs_eight_cores(self) -> None:
+        self.assertIn("no conclusion", self.text(7))
+        self.assertNotIn("times", self.text(7))
+        self.assertIn("**4.00** times one worker's and **2.00** times Valkey's for GET.", self.text(8))
+
+    def test_conclusion_names_saturated_load_generators(self) -> None:
+        self.assertIn("with saturated load generators", self.text(8, busy_percent=99))
 
 
 class Page(unittest.TestCase):
