@@ -26,10 +26,13 @@ pub use self::frame::{LinkId, PAYLOAD_MAX, Violation};
 const WINDOW: usize = 256 * 1024;
 /// While this many bytes wait for the socket, links wait for their turn to write.
 const OUTPUT_TARGET: usize = 256 * 1024;
-/// The waiting links share this many bytes for one turn each, so that a short reply does not wait
-/// for a thousand full frames. Each gets at least the minimum.
+/// The waiting links share this many bytes for one turn each, so that none waits for a thousand
+/// full frames. Each gets at least the minimum.
 const ROUND_TARGET: usize = 2 << 20;
 const TURN_MIN: usize = 4 * 1024;
+/// A write of up to [`TURN_MIN`] bytes needs no turn. Such writes may take this many bytes each
+/// time the waiting links get turns, so they cannot starve those links.
+const SHORT_BYTES_MAX: usize = OUTPUT_TARGET / 4;
 /// Only control frames can make the output exceed this, and only if the peer does not read.
 const OUTPUT_MAX: usize = 64 << 20;
 /// The capacity that an empty output keeps.
@@ -136,6 +139,8 @@ pub struct Trunk {
     output: Output,
     /// The links that wait for their turn, each with the length of its next frame.
     waiting: VecDeque<(LinkId, usize)>,
+    /// The bytes that short writes have taken without a turn.
+    short_bytes: usize,
     /// On the node: the links that the driver has yet to serve or refuse, with their logins.
     opened: Vec<(LinkId, Vec<u8>)>,
     /// The window that this end has asked for, and the one that its peer has asked for.
@@ -157,6 +162,7 @@ impl Trunk {
             decoder: Decoder::default(),
             output: Output { bytes: Vec::new(), driver: Waker::noop().clone(), is_due: false },
             waiting: VecDeque::new(),
+            short_bytes: 0,
             opened: Vec::new(),
             window: WINDOW,
             peer_window: WINDOW,
@@ -295,6 +301,9 @@ impl Trunk {
             *bytes = Vec::new();
         }
         let mut promised = bytes.len();
+        if promised < OUTPUT_TARGET {
+            self.short_bytes = 0;
+        }
         while promised < OUTPUT_TARGET
             && let Some((id, len)) = self.waiting.pop_front()
         {
@@ -412,7 +421,7 @@ impl Trunk {
         let is_overfull = self.output.bytes.len() >= 2 * OUTPUT_TARGET;
         let withheld = WINDOW - self.peer_window;
         let side = self.side;
-        let link = self.link(id);
+        let link = self.links.get_mut(&id).expect("the link is open");
         if let Some(end) = &link.end {
             return Poll::Ready(Err(end.clone()));
         }
@@ -424,7 +433,11 @@ impl Trunk {
         match link.turn {
             _ if link.credit <= withheld => return Poll::Pending,
             Turn::Waiting => return Poll::Pending,
-            Turn::None if !is_free => {
+            Turn::None if is_free => {}
+            Turn::None if wanted <= TURN_MIN && self.short_bytes < SHORT_BYTES_MAX => {
+                self.short_bytes += len;
+            }
+            Turn::None => {
                 link.turn = Turn::Waiting;
                 self.waiting.push_back((id, wanted.min(WINDOW - withheld).min(PAYLOAD_MAX)));
                 return Poll::Pending;
@@ -435,7 +448,6 @@ impl Trunk {
                 self.waiting.push_front((id, len_max));
                 return Poll::Pending;
             }
-            Turn::None => {}
             Turn::Granted(len_max) => len = len.min(len_max),
         }
         link.turn = Turn::None;

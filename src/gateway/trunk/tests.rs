@@ -142,13 +142,13 @@ fn links_take_turns_while_the_output_is_full() {
 }
 
 #[test]
-fn short_reply_waits_for_one_round_of_shorter_frames() {
+fn longer_reply_waits_for_one_round_of_shorter_frames() {
     for links in [20, 200, 1000] {
         let (_, mut node, ids) = pair(links + 1);
         let mut ahead = 0;
         loop {
             ahead += ids[1..].iter().map(|&id| fill(&mut node, id)).sum::<usize>();
-            if node.write(ids[0], &[IoSlice::new(b"+OK")], Waker::noop()).is_ready() {
+            if node.write(ids[0], &[IoSlice::new(&[0; TURN_MIN + 1])], Waker::noop()).is_ready() {
                 break;
             }
             node.advance(node.output().len());
@@ -158,6 +158,23 @@ fn short_reply_waits_for_one_round_of_shorter_frames() {
             "{links}: {ahead}"
         );
     }
+}
+
+#[test]
+fn short_replies_need_no_turn_until_they_have_used_their_share() {
+    let (_, mut node, ids) = pair(6);
+    let write = |node: &mut Trunk, link: usize, len: usize| {
+        node.write(ids[link], &[IoSlice::new(&vec![0; len])], Waker::noop()).is_ready()
+    };
+    fill(&mut node, ids[0]);
+    assert!(!write(&mut node, 1, TURN_MIN + 1), "the output is full");
+    let count = (0..).take_while(|_| write(&mut node, 2, TURN_MIN)).count();
+    assert_eq!(count, SHORT_BYTES_MAX / TURN_MIN);
+    node.advance(0);
+    assert!(!write(&mut node, 3, 1), "the waiting links have had no turn yet");
+    node.advance(node.output().len());
+    fill(&mut node, ids[4]);
+    assert!(write(&mut node, 5, 1) && write(&mut node, 1, TURN_MIN + 1));
 }
 
 #[test]

@@ -176,7 +176,9 @@ impl Connection {
             || (budget.portion == PORTION_MIN && bytes > 2 * PORTION_MIN);
         let shared = &self.session.client.shared;
         shared.charged.store(if needs_review { bytes.max(1) as u64 } else { 0 }, Relaxed);
-        let is_queued = budget.admission.is_waiting() || budget.turn.is_queued();
+        let awaits_trunk = self.backlog.is_some()
+            && matches!(&self.endpoint, Endpoint::Link(link) if link.has_credit());
+        let is_queued = budget.admission.is_waiting() || budget.turn.is_queued() || awaits_trunk;
         if needs_review && !is_queued && budget.delayed_reviews == 0 {
             shared.is_delayed.store(false, Relaxed);
         }

@@ -39,7 +39,7 @@ impl Connection {
         budget.is_stalled = !waits_to_write
             && taken == before.0
             && (self.backlog.is_some() || budget.socket.unsent > 0);
-        let is_delayed = if self.backlog.is_some() { is_held_back } else { is_waiting };
+        let is_delayed = if self.backlog.is_some() { waits_to_write } else { is_waiting };
         shared.is_delayed.store(is_delayed && !budget.is_stalled, Relaxed);
         if sent == before.1 {
             budget.admission.cancel_reservation();
