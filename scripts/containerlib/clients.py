@@ -39,6 +39,10 @@ class Outcome:
     closed: Counter[str] = field(default_factory=Counter)
     # A dead container's address does not answer, so its clients would otherwise wait for their timeout.
     node_died: threading.Event = field(default_factory=threading.Event)
+    # The waits beyond the timeout, in seconds. They fail the trial, but it runs on while a group
+    # makes progress, because its peaks are of interest too.
+    long_waits: dict[str, float] = field(default_factory=dict)
+    group_progressed_at: float = float("-inf")
 
     def attempt(self, name: str, task: Callable[[], None]) -> None:
         try:
@@ -55,8 +59,11 @@ class Outcome:
     def check_wait(self, since: float, what: str) -> None:
         if self.node_died.is_set():
             raise Failed("a node has died")
-        if time.monotonic() - since > TIMEOUT_SECONDS:
+        now = time.monotonic()
+        if now - max(since, self.group_progressed_at) > TIMEOUT_SECONDS:
             raise Failed(f"{what} made no progress for {TIMEOUT_SECONDS} s")
+        if now - since > self.long_waits.get(what, TIMEOUT_SECONDS):
+            self.long_waits[what] = now - since
 
 
 @dataclass(frozen=True)
@@ -187,12 +194,13 @@ class Group:
                 unsent = memoryview(request(number) if callable(request) else request)
                 selector.register(stream, reading | writing, Progress(stream, unsent))
             since = time.monotonic()
-            while waiting := len(selector.get_map()):
-                self.outcome.check_wait(since, f"{waiting} {self.name}")
+            while selector.get_map():
+                self.outcome.check_wait(since, f"the {self.name}")
                 ready = selector.select(POLL_SECONDS)
                 sends_until = time.monotonic() + POLL_SECONDS
                 for key, events in ready:
                     since = time.monotonic()
+                    self.outcome.group_progressed_at = since
                     # In an emulator, the first clients would stall while the last ones start.
                     is_starting = events == selectors.EVENT_WRITE and not key.data.has_started
                     if is_starting and since > sends_until:

@@ -116,6 +116,8 @@ class Trial:
         self.outcome.attempt("the workload", partial(self.run_with_quiet_client, workload))
         for observer in self.observers:
             observer.stop()
+        for what, seconds in self.outcome.long_waits.items():
+            self.outcome.failures.append(f"{what} waited for {seconds:.0f} s behind other clients")
         passed = not self.outcome.failures and not self.outcome.node_died.is_set()
         closed = ", ".join(f"{count} {group}" for group, count in self.outcome.closed.items())
         print(
