@@ -275,10 +275,11 @@ fn garbage_on_the_bus_port_does_no_harm() {
             frames.push(frame);
         }
     }
+    let connect = || TcpStream::connect(("127.0.0.1", subject.port() + 10_000));
+    eventually("the bus listens", || connect().is_ok());
     let mut held = Vec::new();
     for frame in &frames {
-        let mut stream =
-            TcpStream::connect(("127.0.0.1", subject.port() + 10_000)).expect("the bus");
+        let mut stream = connect().expect("the bus");
         stream.set_write_timeout(Some(Duration::from_secs(5))).expect("a limit above zero");
         // The server may close the connection mid-frame.
         let _ = stream.write_all(frame);
