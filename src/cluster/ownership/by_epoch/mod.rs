@@ -278,11 +278,12 @@ fn is_failover(cx: &Context, winner: NodeId, loser: NodeId) -> bool {
 }
 
 /// Resolves a config epoch collision between two primaries: the one with the lower ID takes a
-/// new epoch.
+/// new epoch. It waits for the end of a manual failover, because the new epoch would depose a
+/// successor that has already taken writes.
 pub fn resolve_collision(cx: &mut Context, sender: NodeId, header: &Header) {
     let me = cx.table.me();
     let both = me.is_primary() && cx.table.get(sender).is_some_and(Node::is_primary);
-    if !both || header.config_epoch != me.config_epoch || me.id >= sender {
+    if !both || header.config_epoch != me.config_epoch || me.id >= sender || cx.is_stepping_down() {
         return;
     }
     let epoch = cx.current_epoch().next();

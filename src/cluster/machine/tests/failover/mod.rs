@@ -63,6 +63,23 @@ fn a_primary_pauses_for_its_replica_and_sets_the_paused_flag_until_the_timeout()
     assert!(!is_paused(&fixture.sent_to('b')[0]));
 }
 
+#[test]
+fn a_primary_resolves_an_epoch_collision_only_after_its_manual_failover() {
+    let mut fixture = Fixture::with(MINE, Settings::default());
+    fixture.step(Input::Loaded { slots: slots(0..1) });
+    let header = fixture.header_of('b');
+    fixture.receive(header, Body::MfStart);
+    let mine = fixture.machine.table().me().config_epoch;
+    let collide = |fixture: &mut Fixture| {
+        let header = Header { config_epoch: mine, ..fixture.header_of('c') };
+        fixture.receive(header, heartbeat(HeartbeatKind::Ping, vec![]));
+        fixture.machine.table().me().config_epoch
+    };
+    assert_eq!(collide(&mut fixture), mine);
+    fixture.advance_clock(Millis(5200), "bc");
+    assert!(collide(&mut fixture) > mine, "the failover has timed out");
+}
+
 /// The machine replicates b and has received CLUSTER FAILOVER.
 fn requested(kind: Failover) -> Fixture {
     let text = "\
