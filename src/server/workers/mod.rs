@@ -10,8 +10,9 @@ use std::sync::atomic::Ordering;
 use std::task::Poll;
 use std::thread::JoinHandle;
 
-use tokio::runtime::{Builder, Handle, LocalOptions};
+use tokio::runtime::{Builder, Handle, LocalOptions, LocalRuntime};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tokio::time::MissedTickBehavior;
 
 use self::balance::Balancer;
 use super::accept::Acceptor;
@@ -72,10 +73,7 @@ pub(super) fn spawn(
     let (report, started) = std::sync::mpsc::channel();
     let thread = std::thread::Builder::new().name(format!("worker-{index}")).spawn(move || {
         super::memory::arenas::bind_worker(index);
-        // A local runtime must be built on its own thread. Unlike a `LocalSet`, it adds no second
-        // task queue to each request's path.
-        let built = Builder::new_current_thread().enable_all().build_local(LocalOptions::default());
-        let runtime = match built {
+        let runtime = match build_runtime() {
             Ok(runtime) => runtime,
             Err(error) => return drop(report.send(error)),
         };
@@ -88,6 +86,19 @@ pub(super) fn spawn(
         return Err(error);
     }
     Ok((WorkerHandle(sender), thread))
+}
+
+/// Builds the runtime of the calling worker. Unlike a `LocalSet`, a local runtime adds no further
+/// task queue to each request's path.
+///
+/// Tasks that another thread has woken wait in tokio's global queue, and stay there even if their
+/// socket becomes readable. By default that queue gets only one poll in 31, so a connection could
+/// miss dozens of turns on a busy worker. Here the two queues alternate.
+fn build_runtime() -> std::io::Result<LocalRuntime> {
+    Builder::new_current_thread()
+        .global_queue_interval(2)
+        .enable_all()
+        .build_local(LocalOptions::default())
 }
 
 async fn run(context: Rc<WorkerContext>, mut orders: UnboundedReceiver<Order>) {
@@ -121,6 +132,8 @@ async fn run(context: Rc<WorkerContext>, mut orders: UnboundedReceiver<Order>) {
 /// Does a worker's periodic work.
 async fn tick(context: Rc<WorkerContext>) {
     let mut ticks = tokio::time::interval(TICK_EVERY.to_duration());
+    // Trunks count their silence in ticks, and the worker's own delay is no silence of a peer.
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut thread_cache = ThreadCache::default();
     let runtime = Handle::current().metrics();
     loop {
@@ -204,4 +217,37 @@ fn converse(mut connection: Connection) {
         }
     };
     tokio::task::spawn_local(life);
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use tokio::sync::oneshot;
+    use tokio::task::{JoinSet, spawn_local, yield_now};
+
+    use super::*;
+
+    #[test]
+    fn tasks_that_another_thread_wakes_alternate_with_busy_ones() {
+        const TASKS: usize = 500;
+        build_runtime().expect("a runtime").block_on(async {
+            let (senders, receivers): (Vec<_>, Vec<_>) =
+                (0..TASKS).map(|_| oneshot::channel::<()>()).unzip();
+            let sleepers: JoinSet<_> = receivers.into_iter().collect();
+            let polls = Rc::new(Cell::new(0));
+            let counted = Rc::clone(&polls);
+            spawn_local(poll_fn(move |cx| {
+                counted.update(|count| count + 1);
+                cx.waker().wake_by_ref();
+                Poll::<()>::Pending
+            }));
+            while polls.take() == 0 {
+                yield_now().await;
+            }
+            std::thread::spawn(move || drop(senders)).join().expect("it wakes the sleepers");
+            sleepers.join_all().await;
+            assert!(polls.get() < 4 * TASKS, "the busy task has had {} polls", polls.get());
+        });
+    }
 }
