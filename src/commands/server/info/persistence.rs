@@ -14,9 +14,7 @@ use crate::state::persistence::loading::Progress;
 
 pub(super) const FIELDS: &[Field] = &[
     gauge("loading", "1 while the dataset is loading and is not served.", |it| {
-        // Commands get LOADING from before the file is opened until after it is closed.
-        let refuses = it.server.conditions.load().contains(Condition::LOADING);
-        ((refuses || it.saving().loading.is_some()) && !it.saving().is_async_load).into()
+        (it.saving().loading.is_some() && !it.saving().is_async_load).into()
     })
     .on_gateway(Rule::OnePrimary),
     gauge("async_loading", "1 while a full sync loads and the old dataset is served.", |it| {

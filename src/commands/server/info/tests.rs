@@ -132,11 +132,3 @@ fn enabled_aof_without_a_base_reports_a_scheduled_rewrite() {
     local.server.conditions.set(Condition::LOADING, true);
     assert!(!scheduled(&mut local), "it is read first");
 }
-
-#[test]
-fn loading_is_reported_whenever_commands_are_refused_for_it() {
-    let mut local = Local::default();
-    assert!(reply(&mut local).contains("\nloading:0\r"));
-    local.server.conditions.set(Condition::LOADING, true);
-    assert!(reply(&mut local).contains("\nloading:1\r"));
-}
