@@ -1,6 +1,7 @@
 //! Hash slots: which of the 16384 parts of the keyspace a key belongs to, and sets of them.
 
 use std::fmt;
+use std::ops::Range;
 use std::sync::{Arc, LazyLock};
 
 /// A hash slot. Invariant: below [`Slot::COUNT`], so it indexes any slot table without a check.
@@ -158,6 +159,25 @@ impl SlotSet {
         SlotSet(Arc::new(*bytes))
     }
 
+    /// The slots of ranges, each of which is given by its first and its last slot.
+    #[must_use]
+    pub fn from_ranges(ranges: impl IntoIterator<Item = (Slot, Slot)>) -> SlotSet {
+        let mut bytes = [0; SlotSet::BYTES];
+        for (first, last) in ranges.into_iter().filter(|(first, last)| first <= last) {
+            let from_first = u8::MAX << (first.index() & 7);
+            let to_last = u8::MAX >> (7 - (last.index() & 7));
+            match &mut bytes[first.index() >> 3..=last.index() >> 3] {
+                [head, middle @ .., tail] => {
+                    *head |= from_first;
+                    middle.fill(u8::MAX);
+                    *tail |= to_last;
+                }
+                only => only[0] |= from_first & to_last,
+            }
+        }
+        SlotSet::from_bytes(&bytes)
+    }
+
     #[must_use]
     pub fn as_bytes(&self) -> &[u8; SlotSet::BYTES] {
         &self.0
@@ -226,15 +246,37 @@ impl SlotSet {
 
     /// The members in ascending order.
     pub fn iter(&self) -> impl Iterator<Item = Slot> + '_ {
-        // Most sets are ranges or nearly empty, so skip zero words at once.
-        let words = self
-            .0
-            .chunks_exact(8)
-            .map(|word| u64::from_le_bytes(word.try_into().expect("eight bytes")));
-        words.enumerate().filter(|(_, word)| *word != 0).flat_map(|(at, word)| {
-            let bits = (0..64).filter(move |bit| word & (1 << bit) != 0);
-            bits.map(move |bit| Slot((at * 64 + bit) as u16))
+        self.ranges().flatten().map(|index| Slot(index as u16))
+    }
+
+    /// The indexes of the members, as maximal ranges in ascending order.
+    pub fn ranges(&self) -> impl Iterator<Item = Range<usize>> + '_ {
+        let mut end = 0;
+        std::iter::from_fn(move || {
+            let start = self.find(end, true)?;
+            end = self.find(start, false).unwrap_or(Slot::COUNT);
+            Some(start..end)
         })
+    }
+
+    /// The first index from `start` on whose slot is a member, or is none. Scans by words.
+    fn find(&self, start: usize, is_member: bool) -> Option<usize> {
+        let mut wanted = u64::MAX << (start % 64);
+        for (at, word) in self.0.chunks_exact(8).enumerate().skip(start / 64) {
+            let word = u64::from_le_bytes(word.try_into().expect("eight bytes"));
+            let found = wanted & if is_member { word } else { !word };
+            if found != 0 {
+                return Some(at * 64 + found.trailing_zeros() as usize);
+            }
+            wanted = u64::MAX;
+        }
+        None
+    }
+}
+
+impl From<Slot> for SlotSet {
+    fn from(slot: Slot) -> SlotSet {
+        SlotSet::from_ranges([(slot, slot)])
     }
 }
 
@@ -247,14 +289,9 @@ impl Default for SlotSet {
 /// The ranges, as in `0-5460,5463-5463`. An empty set has no text.
 impl fmt::Display for SlotSet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut slots = self.iter().map(Slot::number).peekable();
         let mut separator = "";
-        while let Some(first) = slots.next() {
-            let mut last = first;
-            while let Some(next) = slots.next_if_eq(&(last + 1)) {
-                last = next;
-            }
-            write!(f, "{separator}{first}-{last}")?;
+        for range in self.ranges() {
+            write!(f, "{separator}{}-{}", range.start, range.end - 1)?;
             separator = ",";
         }
         Ok(())
@@ -329,6 +366,20 @@ mod tests {
             key in prop::collection::vec(prop_oneof![Just(b'{'), any::<u8>(), Just(b'z')], 0..40)
         ) {
             prop_assert_eq!(has_brace(&key), key.contains(&b'{'));
+        }
+
+        #[test]
+        fn ranges_of_a_slot_set_are_maximal_and_have_its_members(
+            bounds in prop::collection::vec((0..200u16, 0..200u16), 0..6),
+            offset in prop_oneof![Just(0), Just(Slot::COUNT as u16 - 150)],
+        ) {
+            let slot = |number: u16| Slot((offset + number).min(Slot::COUNT as u16 - 1));
+            let given: Vec<_> = bounds.iter().map(|it| (slot(it.0), slot(it.1))).collect();
+            let set = SlotSet::from_ranges(given.clone());
+            let is_member = |slot: &Slot| given.iter().any(|it| (it.0..=it.1).contains(slot));
+            let members: Vec<_> = Slot::all().filter(is_member).map(Slot::index).collect();
+            let runs = members.chunk_by(|one, next| one + 1 == *next);
+            prop_assert!(set.ranges().eq(runs.map(|run| run[0]..run[0] + run.len())));
         }
 
         #[test]

@@ -149,7 +149,7 @@ fn give_slot(cx: &mut Context, slot: Slot, to: NodeId, caller: AdminContext<'_>)
     } else if to == me && !was_mine {
         claim_without_import(cx, &slots);
     } else {
-        slot_map::record_owner(cx, slot, Some(to));
+        slot_map::record_owner(cx, &slot.into(), Some(to));
     }
     if was_mine && to != me {
         // The slot was empty when checked, but a concurrent command may have added a key since.

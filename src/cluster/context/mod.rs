@@ -123,7 +123,7 @@ impl Context {
 
     /// Schedules the deletion of these slots' keys, which happens as soon as it is safe.
     pub fn drop_keys(&mut self, slots: impl IntoIterator<Item = Slot>) {
-        slots.into_iter().for_each(|slot| self.pending.lost.insert(slot));
+        self.pending.lost = self.pending.lost.union(&slots.into_iter().collect());
     }
 
     pub fn is_view_stale(&self) -> bool {

@@ -112,6 +112,11 @@ impl Lease {
         cx.standing.set_unconfirmed(true, KEY);
     }
 
+    /// The primary that this node has replaced, until the election is confirmed.
+    pub fn unconfirmed_over(&self) -> Option<NodeId> {
+        self.unconfirmed.map(|election| election.over)
+    }
+
     /// Starts the lease after this node has announced its takeover. The votes, if there were any,
     /// may already be too old to count as lease grants.
     pub fn start(&mut self, cx: &mut Context, bus: &mut Bus) {

@@ -73,9 +73,10 @@ impl ShardFailover {
     }
 }
 
-/// Whether this replica needs only its shard votes to replace its primary.
+/// Whether this replica needs only its shard votes to replace its primary. The reason for the
+/// failover does not matter: a primary that answers may still be unable to lead.
 pub(super) fn applies(cx: &Context) -> bool {
-    failing_primary(cx).is_some() && obstacle(cx).is_none()
+    cx.settings.shard_failover && lacks_voters(cx) && obstacle(cx).is_none()
 }
 
 /// This replica's primary, if `cluster-shard-failover` is on.
@@ -87,8 +88,12 @@ fn watched_primary(cx: &Context) -> Option<&Node> {
 fn failing_primary(cx: &Context) -> Option<NodeId> {
     let has_failed = |node: &&Node| node.has(NodeFlags::PFAIL) || failure::needs_failover(cx, node);
     let primary = watched_primary(cx).filter(has_failed)?;
+    lacks_voters(cx).then_some(primary.id)
+}
+
+fn lacks_voters(cx: &Context) -> bool {
     let reachable = cx.table.iter().filter(|it| it.is_voter() && !it.has(NodeFlags::FAILING));
-    (reachable.count() < cx.table.majority()).then_some(primary.id)
+    reachable.count() < cx.table.majority()
 }
 
 fn is_primary_late(cx: &Context) -> bool {

@@ -177,8 +177,8 @@ impl Machine {
     }
 
     fn parts(&mut self) -> Parts<'_> {
-        let Machine { cx, bus, jobs, log, tasks, lease, .. } = self;
-        Parts { cx, bus, jobs, log, tasks, lease }
+        let Machine { cx, bus, jobs, by_epoch, log, tasks, lease, .. } = self;
+        Parts { cx, bus, jobs, by_epoch, log, tasks, lease }
     }
 
     fn reconfigure(&mut self, settings: Settings) {

@@ -179,6 +179,12 @@ impl Machine {
         self.lease.until()
     }
 
+    /// The primary that this node has replaced, until enough voters have confirmed the election.
+    #[must_use]
+    pub fn unconfirmed_over(&self) -> Option<NodeId> {
+        self.lease.unconfirmed_over()
+    }
+
     /// The shard member's latest report, if this node has `min-replicas-to-ack`.
     #[must_use]
     pub fn shard_report(&self) -> Option<&crate::shard::Report> {

@@ -10,7 +10,7 @@ use crate::cluster::frame::{Body, Header, HeartbeatKind, MessageFlags};
 use crate::cluster::gossip::{Incoming, PeerCheck, announcement, failure, introduction, receive};
 use crate::cluster::io::Action;
 use crate::cluster::link::LinkId;
-use crate::cluster::migration::export;
+use crate::cluster::migration;
 use crate::cluster::ownership::by_epoch::{self, open_slots, roles};
 use crate::cluster::ownership::slot_map;
 
@@ -69,7 +69,7 @@ impl Machine {
             }
             (Some(sender), Body::MfStart) => {
                 if manual::is_own_replica(cx, sender)
-                    && export::yield_to_manual_failover(cx, jobs, log)
+                    && migration::yield_to_manual_failover(cx, jobs, log)
                 {
                     self.manual.step_down(cx, sender, link);
                 }

@@ -147,18 +147,6 @@ fn pause_slots(cx: &mut Context, jobs: &mut Jobs, id: JobId) {
     cx.order(Order::Export(id, ExportCommand::Drain));
 }
 
-/// Whether a manual failover to one of this node's replicas may start: not while a grant is
-/// unresolved. If it may, exports that have paused writes fail.
-pub fn yield_to_manual_failover(cx: &mut Context, jobs: &mut Jobs, log: &mut ByLog) -> bool {
-    if jobs.given().next().is_some() {
-        return false;
-    }
-    for id in jobs.ids(|job| job.stage == Stage::Paused) {
-        log.fail_job(cx, jobs, id, "A failover occurred during slot export");
-    }
-    true
-}
-
 pub(super) fn review(cx: &mut Context, jobs: &mut Jobs, log: &mut ByLog, id: JobId) {
     let me = cx.my_id();
     let Some(job) = jobs.get_mut(id) else { return };

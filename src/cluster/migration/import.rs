@@ -18,8 +18,8 @@ use crate::cluster::topology::{ImportState, slots_of};
 const FAILED_OVER: &str = "A failover occurred during slot import";
 const GRANT_LATE: &str = "The source's grant took more than half of cluster-node-timeout: check \
     its disk and the network, then repeat the migration";
-const GRANT_IN_FAILOVER: &str = "The target was in a manual failover when the slots were granted: \
-    repeat the migration when the failover has ended";
+pub(super) const GRANT_IN_FAILOVER: &str = "The target was in a manual failover when the slots \
+    were granted: repeat the migration when the failover has ended";
 const GRANT_WHILE_DOWN: &str = "The target saw the cluster as down when the slots were granted: \
     repeat the migration when its CLUSTER INFO has cluster_state:ok";
 
@@ -95,6 +95,9 @@ pub(super) fn on_source_message(parts: &mut Parts<'_>, client: u64, message: Sou
             jobs.enter_stage(cx, id, Stage::WaitingForGuarantee);
             request_pause(parts, id, client);
         }
+        (SourceMessage::Paused, Stage::WaitingForPaused) if cx.is_stepping_down() => {
+            log.fail_job(cx, jobs, id, GRANT_IN_FAILOVER)
+        }
         (SourceMessage::Paused, Stage::WaitingForPaused) => {
             jobs.enter_stage(cx, id, Stage::Requested);
             log.expect_question(cx, source);
@@ -121,11 +124,8 @@ fn take_granted(cx: &mut Context, jobs: &mut Jobs, log: &mut ByLog, id: JobId) {
     job.is_outside_guarantee = !is_transfer;
     // A source that has released the slots in its log never takes them back by itself.
     let is_late = !is_transfer && cx.now.since(asked) > cx.settings.half_timeout();
-    let refusals = [
-        (is_late, GRANT_LATE),
-        (cx.is_stepping_down(), GRANT_IN_FAILOVER),
-        (!cx.is_ok(), GRANT_WHILE_DOWN),
-    ];
+    debug_assert!(!cx.is_stepping_down(), "no grant is requested in a manual failover");
+    let refusals = [(is_late, GRANT_LATE), (!cx.is_ok(), GRANT_WHILE_DOWN)];
     if let Some((_, reason)) = refusals.into_iter().find(|(applies, _)| *applies) {
         warn!(job = %id, reason, "slot migration: granted slots were not taken");
         return log.fail_job(cx, jobs, id, reason);
@@ -151,7 +151,7 @@ pub fn give_back_late_slots(cx: &mut Context, jobs: &mut Jobs) {
         if cx.table.get(job.source).is_some() {
             warn!(job = %job.id, "nodes.conf save too slow: granted slots are not claimed");
             slot_map::renew_claim(cx, ClaimEpoch::Unchanged, Announce::Broadcast);
-            job.slots.iter().for_each(|slot| slot_map::record_owner(cx, slot, Some(job.source)));
+            slot_map::record_owner(cx, &job.slots, Some(job.source));
             jobs.enter_stage(cx, job.id, Stage::TakingBack);
         }
     }
@@ -217,7 +217,8 @@ pub fn hidden_slots(cx: &Context) -> SlotSet {
 }
 
 /// On a replica: applies an import event from its primary.
-pub(super) fn apply_import_event(cx: &mut Context, record: ImportEvent) {
+pub(super) fn apply_import_event(parts: &mut Parts<'_>, record: ImportEvent) {
+    let Parts { cx, by_epoch, .. } = parts;
     let Some(primary) = cx.table.me().primary else { return };
     match record {
         ImportEvent::Establish { job, source, slots } => {
@@ -237,7 +238,13 @@ pub(super) fn apply_import_event(cx: &mut Context, record: ImportEvent) {
         }
         ImportEvent::Finish { job, stage } => {
             // After a successful import, the primary's slot claim updates this replica.
-            if stage != Stage::Success && open_slots::remove_import(cx, job).is_some() {
+            if stage != Stage::Success
+                && let Some(import) = open_slots::remove_import(cx, job)
+            {
+                // A slot log has its own record of the imported keys.
+                if !cx.keeps_slots_in_log() {
+                    by_epoch.expect_deletion(cx, import.slots);
+                }
                 cx.save();
             }
         }

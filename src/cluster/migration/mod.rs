@@ -40,7 +40,7 @@ pub use super::io::{
     TargetMessage, all_of,
 };
 use super::jobs::{Job, Jobs, Side};
-use super::ownership::ByLog;
+use super::ownership::{ByEpoch, ByLog};
 use crate::base::JobId;
 use crate::resp::Value;
 
@@ -49,6 +49,7 @@ pub(super) struct Parts<'a> {
     pub cx: &'a mut Context,
     pub bus: &'a mut Bus,
     pub jobs: &'a mut Jobs,
+    pub by_epoch: &'a mut ByEpoch,
     pub log: &'a mut ByLog,
     pub tasks: &'a mut Tasks,
     pub lease: &'a Lease,
@@ -68,6 +69,24 @@ pub(super) fn review(parts: &mut Parts<'_>) {
         }
     }
     import::drop_orphans(cx, jobs, log);
+}
+
+/// Whether a manual failover to one of this node's replicas may start: not while an export's grant
+/// is unresolved. If it may, the jobs fail whose next step is the grant.
+///
+/// An import must fail before the log is paused. The replicas may already have its grant, and the
+/// successor would claim the slots unless it also gets the failure.
+pub(super) fn yield_to_manual_failover(cx: &mut Context, jobs: &mut Jobs, log: &mut ByLog) -> bool {
+    if jobs.given().next().is_some() {
+        return false;
+    }
+    for id in jobs.ids(|job| job.stage == Stage::Paused) {
+        log.fail_job(cx, jobs, id, "A failover occurred during slot export");
+    }
+    for id in jobs.ids(|job| job.stage == Stage::Requested) {
+        log.fail_job(cx, jobs, id, import::GRANT_IN_FAILOVER);
+    }
+    true
 }
 
 /// Periodic work: the timeouts of the running jobs.
@@ -124,7 +143,7 @@ pub(super) fn run(parts: &mut Parts<'_>, command: &Command) -> Result<Value, Adm
         Command::FromSource { client, message } => {
             import::on_source_message(parts, *client, message.clone())
         }
-        Command::Replicated(record) => import::apply_import_event(cx, record.clone()),
+        Command::Replicated(record) => import::apply_import_event(parts, record.clone()),
         Command::Flushed => {
             let is_open =
                 |job: &Job| !(job.is_logged || job.is_import() && job.stage == Stage::Granted);

@@ -6,7 +6,7 @@
 
 use tracing::info;
 
-use crate::base::{ConfigEpoch, Epoch, NodeId, Slot, SlotSet};
+use crate::base::{ConfigEpoch, Epoch, NodeId, SlotSet};
 pub use crate::cluster::context::Announce;
 use crate::cluster::context::Context;
 use crate::cluster::frame::Header;
@@ -62,8 +62,8 @@ pub fn claim(cx: &mut Context, slots: &SlotSet, epoch: ClaimEpoch, announce: Ann
         cx.raise_epoch(new.max(cx.current_epoch()));
         cx.table.raise_config_epoch(me, new.into(), KEY);
     }
-    for slot in slots.iter() {
-        cx.table.set_owner(slot, Some(me), KEY);
+    if !slots.is_empty() {
+        cx.table.set_owner(slots, Some(me), KEY);
         cx.refresh_state();
     }
 }
@@ -73,21 +73,21 @@ pub fn renew_claim(cx: &mut Context, epoch: ClaimEpoch, announce: Announce) {
     claim(cx, &SlotSet::empty(), epoch, announce);
 }
 
-/// Records the owner of a slot that this node does not gain.
-pub fn record_owner(cx: &mut Context, slot: Slot, owner: Option<NodeId>) {
-    let is_gain = owner == Some(cx.my_id()) && cx.table.owner_id(slot) != owner;
-    assert!(!is_gain, "this node gains slot {slot} without a claim");
-    cx.table.set_owner(slot, owner, KEY);
+/// Records the owner of slots that this node does not gain.
+pub fn record_owner(cx: &mut Context, slots: &SlotSet, owner: Option<NodeId>) {
+    let is_gain = owner == Some(cx.my_id()) && !slots.without(&cx.table.me().slots).is_empty();
+    assert!(!is_gain, "this node gains the slots {slots} without a claim");
+    cx.table.set_owner(slots, owner, KEY);
 }
 
 /// Leaves the slots without an owner.
 pub fn unassign(cx: &mut Context, slots: &SlotSet) {
-    slots.iter().for_each(|slot| record_owner(cx, slot, None));
+    record_owner(cx, slots, None);
 }
 
-/// Records whether a slot's owner still claims it.
-pub(super) fn record_claimed(cx: &mut Context, slot: Slot, is_claimed: bool) {
-    cx.table.set_claimed(slot, is_claimed, KEY);
+/// Records whether the slots' owners still claim them.
+pub(super) fn record_claimed(cx: &mut Context, slots: &SlotSet, is_claimed: bool) {
+    cx.table.set_claimed(slots, is_claimed, KEY);
 }
 
 /// Raises the config epoch of another node.
@@ -103,7 +103,7 @@ pub fn record_epochs(cx: &mut Context, sender: NodeId, header: &Header) {
         // Update the claims with the epoch: an UPDATE must never pair the new epoch with old
         // slots.
         let dropped = node.slots.without(&header.slots);
-        dropped.iter().for_each(|slot| record_claimed(cx, slot, false));
+        record_claimed(cx, &dropped, false);
         record_config_epoch(cx, sender, header.config_epoch);
         cx.save_soon();
     }

@@ -15,6 +15,7 @@
 //! node, to reset this node's identity, and to clamp their times.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use super::import_state::ImportStates;
 use super::node::{FailoverState, GossipState, Node, TABLE_FLAGS, UNANSWERED_MAX};
@@ -226,43 +227,69 @@ impl NodeTable {
         })
     }
 
+    /// Splits slots by their owners, in the order of each part's first slot.
+    #[must_use]
+    pub fn by_owner(&self, slots: &SlotSet) -> Vec<(Option<NodeId>, SlotSet)> {
+        let mut parts = Vec::new();
+        let mut rest = slots.clone();
+        loop {
+            let Some(first) = rest.iter().next() else { return parts };
+            let part = match self.owner(first) {
+                Some(node) => rest.intersection(&node.slots),
+                None => self.unowned(&rest),
+            };
+            assert!(part.contains(first), "I2: slot {first}");
+            rest = rest.without(&part);
+            parts.push((self.owner_id(first), part));
+        }
+    }
+
+    /// Those of the slots that have no owner.
+    pub(super) fn unowned(&self, slots: &SlotSet) -> SlotSet {
+        slots.iter().filter(|slot| self.owner_id(*slot).is_none()).collect()
+    }
+
     /// Updates the slot map.
-    fn replace_owner(&mut self, slot: Slot, owner: Option<NodeId>) {
-        let at = slot.index();
-        let mut mark = |at: usize, begins: bool| {
+    fn replace_owner(&mut self, range: Range<usize>, owner: Option<NodeId>) {
+        self.owner[range.clone()].fill(owner);
+        for word in range.start / 64..=(range.end - 1) / 64 {
+            let from_start = u64::MAX << range.start.saturating_sub(64 * word);
+            let to_end = u64::MAX >> (64 * (word + 1)).saturating_sub(range.end);
+            self.begins_share[word] &= !(from_start & to_end);
+        }
+        for at in [range.start, range.end].into_iter().filter(|at| (1..Slot::COUNT).contains(at)) {
+            let begins = self.owner[at - 1] != self.owner[at];
             let word = &mut self.begins_share[at / 64];
             *word = *word & !(1 << (at % 64)) | u64::from(begins) << (at % 64);
-        };
-        if at > 0 {
-            mark(at, self.owner[at - 1] != owner);
         }
-        if let Some(next) = self.owner.get(at + 1) {
-            mark(at + 1, *next != owner);
-        }
-        self.owner[at] = owner;
     }
 
-    /// Gives the slot to a known node, or leaves it without an owner.
-    pub fn set_owner(&mut self, slot: Slot, owner: Option<NodeId>, _: Key<SlotMap>) {
+    /// Gives the slots to a known node, or leaves them without an owner.
+    pub fn set_owner(&mut self, slots: &SlotSet, owner: Option<NodeId>, _: Key<SlotMap>) {
         match owner {
-            Some(id) => self.assign(slot, id),
-            None => self.unassign(slot),
+            Some(id) => self.assign(slots, id),
+            None => self.unassign(slots),
         }
     }
 
-    /// Makes the known node `id` the slot's owner, and removes the slot from `not_claimed`.
+    /// Makes the known node `id` the slots' owner, and removes the slots from `not_claimed`.
     ///
     /// With its first slot, a primary becomes a target for replica migration if any other primary
     /// has a replica.
-    pub(super) fn assign(&mut self, slot: Slot, id: NodeId) {
-        self.take_from_owner(slot);
-        let node = self.nodes.get_mut(id).expect("only known nodes own slots");
-        node.slots.insert(slot);
-        node.slot_count += 1;
-        if node.slot_count == 1 && self.is_replicated(|primary| primary != id) {
-            self.nodes.get_mut(id).expect("found above").role |= NodeFlags::MIGRATE_TO;
+    pub(super) fn assign(&mut self, slots: &SlotSet, id: NodeId) {
+        if slots.is_empty() {
+            return;
         }
-        self.replace_owner(slot, Some(id));
+        let becomes_target =
+            self.nodes[id].slot_count == 0 && self.is_replicated(|primary| primary != id);
+        self.take_from_owners(slots);
+        let node = self.nodes.get_mut(id).expect("only known nodes own slots");
+        node.slots = node.slots.union(slots);
+        node.slot_count += slots.len();
+        if becomes_target {
+            node.role |= NodeFlags::MIGRATE_TO;
+        }
+        slots.ranges().for_each(|range| self.replace_owner(range, Some(id)));
     }
 
     /// The slots whose owner has stopped claiming them.
@@ -271,12 +298,12 @@ impl NodeTable {
         &self.not_claimed
     }
 
-    /// Records whether a slot's owner still claims it.
-    pub fn set_claimed(&mut self, slot: Slot, is_claimed: bool, _: Key<SlotMap>) {
-        match is_claimed {
-            true => self.not_claimed.remove(slot),
-            false => self.not_claimed.insert(slot),
-        }
+    /// Records whether the slots' owners still claim them.
+    pub fn set_claimed(&mut self, slots: &SlotSet, is_claimed: bool, _: Key<SlotMap>) {
+        self.not_claimed = match is_claimed {
+            true => self.not_claimed.without(slots),
+            false => self.not_claimed.union(slots),
+        };
     }
 
     /// Raises a node's config epoch to `epoch`, unless it is higher already.
@@ -310,24 +337,25 @@ impl NodeTable {
         }
     }
 
-    /// Leaves the slot without an owner. This ends its MIGRATING state, which only an owner can
+    /// Leaves the slots without an owner. This ends their MIGRATING state, which only an owner can
     /// have.
-    pub(super) fn unassign(&mut self, slot: Slot) {
-        self.take_from_owner(slot);
-        self.replace_owner(slot, None);
+    pub(super) fn unassign(&mut self, slots: &SlotSet) {
+        self.take_from_owners(slots);
+        slots.ranges().for_each(|range| self.replace_owner(range, None));
     }
 
-    /// Removes the slot from its owner's entry. The caller restores I2 in the slot map.
-    fn take_from_owner(&mut self, slot: Slot) {
-        if let Some(id) = self.owner_id(slot) {
+    /// Removes the slots from their owners' entries. The caller restores I2 in the slot map.
+    fn take_from_owners(&mut self, slots: &SlotSet) {
+        for (owner, taken) in self.by_owner(slots) {
+            let Some(id) = owner else { continue };
             let node = self.nodes.get_mut(id).expect("I2: owners are known");
-            node.slots.remove(slot);
-            node.slot_count -= 1;
+            node.slots = node.slots.without(&taken);
+            node.slot_count -= taken.len();
             if !self.open.migrating.is_empty() && id == self.served_by() {
-                self.open.migrating.remove(&slot);
+                taken.iter().for_each(|slot| _ = self.open.migrating.remove(&slot));
             }
         }
-        self.not_claimed.remove(slot);
+        self.not_claimed = self.not_claimed.without(slots);
     }
 
     /// The ID of the primary whose data this node holds: its primary's, or its own.
@@ -338,9 +366,8 @@ impl NodeTable {
 
     /// Unassigns all slots that `id` owns.
     pub(super) fn unassign_all(&mut self, id: NodeId) {
-        let slots: Vec<Slot> =
-            self.nodes.get(id).map(|node| node.slots.iter().collect()).unwrap_or_default();
-        slots.into_iter().for_each(|slot| self.unassign(slot));
+        let slots = self.nodes.get(id).map(|node| node.slots.clone()).unwrap_or_default();
+        self.unassign(&slots);
     }
 
     pub fn replicas_of(&self, primary: NodeId) -> impl Iterator<Item = &Node> {

@@ -108,7 +108,7 @@ impl<'a> Fields<'a> {
 
     /// Reads ranges. They must ascend, which bounds the work.
     fn slots(&mut self) -> Result<SlotSet, ParseError> {
-        let mut slots = SlotSet::empty();
+        let mut ranges = Vec::new();
         let mut end = None;
         for range in self.list()? {
             let (first, last) = range.split_once('-').ok_or(ParseError)?;
@@ -116,9 +116,9 @@ impl<'a> Fields<'a> {
             if first > last || end.replace(last) >= Some(first) {
                 return Err(ParseError);
             }
-            (first.number()..=last.number()).filter_map(Slot::new).for_each(|it| slots.insert(it));
+            ranges.push((first, last));
         }
-        Ok(slots)
+        Ok(if ranges.is_empty() { SlotSet::empty() } else { SlotSet::from_ranges(ranges) })
     }
 
     fn open_slots(&mut self) -> Result<BTreeMap<Slot, OpenSlot>, ParseError> {

@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use tracing::{info, warn};
 
 use super::{KEY, ranges_for_log};
-use crate::base::{ConfigEpoch, Millis, NodeId, Slot, SlotSet};
+use crate::base::{ConfigEpoch, Millis, NodeId, SlotSet};
 use crate::cluster::context::Context;
 use crate::cluster::frame::{Body, Header, NodeFlags};
 use crate::cluster::gossip::{Bus, lease_grant};
@@ -30,14 +30,28 @@ fn log_new_owner(owner: NodeId, epoch: ConfigEpoch, slots: &SlotSet) {
 
 /// The slots whose state a node's claims may change: those that it claims but does not own, owns
 /// but does not claim, or claims while they are in `not_claimed`. Scans the bitmaps once.
-fn slots_to_examine(claims: &SlotSet, owned: &SlotSet, not_claimed: &SlotSet) -> Vec<Slot> {
+fn slots_to_examine(claims: &SlotSet, owned: &SlotSet, not_claimed: &SlotSet) -> SlotSet {
     let claims = claims.as_bytes();
     let owned = owned.as_bytes();
     let mut looked_at = [0; SlotSet::BYTES];
     for (at, byte) in looked_at.iter_mut().enumerate() {
         *byte = (claims[at] ^ owned[at]) | (claims[at] & not_claimed.as_bytes()[at]);
     }
-    SlotSet::from_bytes(&looked_at).iter().collect()
+    SlotSet::from_bytes(&looked_at)
+}
+
+/// Gives slots to the node whose claim has won. Their key-by-key moves go on: the remaining keys of
+/// an import come from the winner, and a winner in this node's shard inherits the exports.
+fn record_winner(cx: &mut Context, slots: &SlotSet, winner: NodeId, is_same_shard: bool) {
+    let open = cx.table.open_mut(KEY);
+    for (_, source) in open.importing.iter_mut().filter(|(slot, _)| slots.contains(**slot)) {
+        *source = winner;
+    }
+    let exports = open.migrating.iter().map(|(slot, target)| (*slot, *target));
+    let inherited: Vec<_> =
+        exports.filter(|(slot, _)| is_same_shard && slots.contains(*slot)).collect();
+    slot_map::record_owner(cx, slots, Some(winner));
+    cx.table.open_mut(KEY).migrating.extend(inherited);
 }
 
 /// The slots that this node's shard has lost, and whose keys may still be here.
@@ -73,31 +87,30 @@ impl ByEpoch {
         let mut lost = SlotSet::empty();
         let mut moved = SlotSet::empty();
         let mut losers = BTreeSet::new();
-        for slot in slots_to_examine(claims, &node.slots, cx.table.not_claimed()) {
-            let owner_id = cx.table.owner_id(slot);
+        let examined = slots_to_examine(claims, &node.slots, cx.table.not_claimed());
+        for (owner_id, mut slots) in cx.table.by_owner(&examined) {
             if is_stale && owner_id.is_some() {
                 continue;
             }
             if owner_id == Some(subject) {
-                slot_map::record_claimed(cx, slot, claims.contains(slot));
+                slot_map::record_claimed(cx, &slots.intersection(claims), true);
+                slot_map::record_claimed(cx, &slots.without(claims), false);
                 continue;
             }
-            let is_given = owner_id == Some(my_id) && given.contains(slot);
-            if !is_given && cx.table.claimant_of(slot).is_some_and(|it| it.config_epoch >= epoch) {
+            if owner_id.and_then(|id| cx.table.get(id)).is_some_and(|it| it.config_epoch >= epoch) {
+                // Such an owner loses only the slots that it has given up.
+                let given = if owner_id == Some(my_id) { given.clone() } else { SlotSet::empty() };
+                slots = slots.intersection(&given.union(cx.table.not_claimed()));
+            }
+            if slots.is_empty() {
                 continue;
             }
-            if let Some(source) = cx.table.open_mut(KEY).importing.get_mut(&slot) {
-                // The source has been replaced, so the remaining keys come from the new owner.
-                *source = subject;
-            }
-            if owner_id == Some(my_primary) {
-                lost.insert(slot);
-            }
-            let target = cx.table.open().migrating.get(&slot).copied().filter(|_| is_same_shard);
-            slot_map::record_owner(cx, slot, Some(subject));
-            cx.table.open_mut(KEY).migrating.extend(target.map(|target| (slot, target)));
+            record_winner(cx, &slots, subject, is_same_shard);
             losers.extend(owner_id);
-            moved.insert(slot);
+            moved = moved.union(&slots);
+            if owner_id == Some(my_primary) {
+                lost = slots;
+            }
         }
         if cx.settings.gives_up_lost && moved == *claims {
             record_give_up(cx, subject, &losers);
@@ -143,10 +156,15 @@ impl ByEpoch {
         if me.is_primary() {
             cx.drop_keys(lost.iter());
         } else if !lost.is_empty() {
-            self.forget_old_losses(cx);
-            self.lost_lately.push((cx.now, lost.clone()));
+            self.expect_deletion(cx, lost.clone());
         }
         false
+    }
+
+    /// On a replica: records that its primary is about to delete the keys of these slots.
+    pub fn expect_deletion(&mut self, cx: &Context, slots: SlotSet) {
+        self.forget_old_losses(cx);
+        self.lost_lately.push((cx.now, slots));
     }
 
     /// Drops the records of old slot losses. If the primary kept streaming for [`REMOVAL_MAX`]
@@ -226,13 +244,9 @@ pub fn correct_stale_claim(cx: &mut Context, bus: &mut Bus, sender: NodeId, head
     if node.slots == header.slots {
         return;
     }
-    let winners = header.slots.iter().filter_map(|slot| {
-        let owner = cx.table.owner(slot)?;
-        let beaten = owner.id != sender
-            && owner.config_epoch > header.config_epoch
-            && !cx.table.not_claimed().contains(slot);
-        beaten.then_some(owner)
-    });
+    let owners = cx.table.by_owner(&header.slots.without(cx.table.not_claimed()));
+    let owners = owners.iter().filter_map(|(id, _)| cx.table.get((*id)?));
+    let winners = owners.filter(|it| it.id != sender && it.config_epoch > header.config_epoch);
     let Some(winner) = winners.min_by_key(|owner| Some(owner.id) == header.primary) else {
         return;
     };

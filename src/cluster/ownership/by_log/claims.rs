@@ -169,7 +169,7 @@ impl ByLog {
     pub(super) fn hand_over(&mut self, cx: &mut Context, slots: &SlotSet, owner: Option<NodeId>) {
         let owner = owner.filter(|id| cx.table.get(*id).is_some_and(Node::is_primary));
         let mine = slots.intersection(&cx.table.me().slots);
-        mine.iter().for_each(|slot| slot_map::record_owner(cx, slot, owner));
+        slot_map::record_owner(cx, &mine, owner);
         cx.drop_keys(slots.iter());
         cx.save_soon();
         cx.refresh_state();

@@ -194,8 +194,8 @@ vars currentEpoch 2 lastVoteEpoch 1
         for _ in 0..1 + rng.below(4) {
             let slot = Slot::new(rng.below(120) as u16).expect("a slot");
             match rng.below(6) {
-                0 => saved.table.assign(slot, me),
-                1 => saved.table.assign(slot, other),
+                0 => saved.table.assign(&slot.into(), me),
+                1 => saved.table.assign(&slot.into(), other),
                 2 if saved.table.owner_id(slot) == Some(me) => {
                     saved.table.open.migrating.insert(slot, other);
                 }

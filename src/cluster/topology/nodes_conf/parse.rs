@@ -2,7 +2,7 @@
 
 use super::in_place::{self, InPlaceUpdate};
 use super::{ARRIVALS, BUS_PORT, GRANTS, HARD_STATE, Saved};
-use crate::base::{ConfigEpoch, Epoch, Millis, NodeId, ReplId, Slot};
+use crate::base::{ConfigEpoch, Epoch, Millis, NodeId, ReplId, Slot, SlotSet};
 use crate::cluster::frame::{NodeFlags, is_ip_text};
 use crate::cluster::topology::import_state::{self, ImportStates};
 use crate::cluster::topology::node::{Address, Node};
@@ -134,11 +134,7 @@ fn build(lines: Vec<Line>, now: Millis, count: usize) -> Result<NodeTable, ConfE
         } else {
             table.insert(node);
         }
-        for (first, last) in line.slots {
-            let free = (first.number()..=last.number()).filter_map(Slot::new);
-            let free: Vec<Slot> = free.filter(|slot| table.owner_id(*slot).is_none()).collect();
-            free.into_iter().for_each(|slot| table.assign(slot, id));
-        }
+        table.assign(&table.unowned(&SlotSet::from_ranges(line.slots)), id);
         if id == me {
             table.open.migrating.extend(line.migrating);
             table.open.importing.extend(line.importing);

@@ -86,7 +86,7 @@ fn state(rng: &mut Rng, mut table: NodeTable) -> Saved {
     let ids = table.ids();
     let me = table.my_id();
     for id in &ids {
-        scattered(rng).iter().for_each(|slot| table.assign(slot, *id));
+        table.assign(&scattered(rng), *id);
         table.get_mut(*id).expect("known").config_epoch = ConfigEpoch(counter(rng));
     }
     let other = *ids.iter().find(|id| **id != me).expect("three nodes");

@@ -58,7 +58,7 @@ fn encoded_slots_are_reused_until_their_contents_change() {
         |table| replica(table).primary = None,
         |table| replica(table).gossip.address.port = 1,
         |table| replica(table).gossip.hostname = "b.example".to_owned(),
-        |table| table.unassign(Slot::new(5).expect("a slot")),
+        |table| table.unassign(&Slot::new(5).expect("a slot").into()),
     ];
     for change in changes {
         assert_ne!(&after(change), encoded);

@@ -32,14 +32,15 @@ fn essential_step(scenario: Scenario) -> &'static str {
         Change::GivingUp if scenario.preset == Preset::Cache => "took GiveUp",
         Change::Replacing | Change::GivingUp => "took Forget",
         Change::Splitting => "took Leave",
+        Change::FailingOver | Change::Surviving => "promotion",
         Change::Merging => "took Replicate",
     }
 }
 
 fn enumerate(preset: Preset) {
     if let Ok(name) = env::var("REDPOLL_SIM_CASE") {
-        // Both tests see the variable, and only one replays the case.
-        if name.starts_with("Cache") == (preset == Preset::Cache) {
+        // All tests see the variable, and only one replays the case.
+        if name.starts_with(&format!("{preset:?}")) {
             let ends = workers::run(|mut it| it.claims_next().then(|| trial::replay(&name)));
             let loss = ends.into_iter().flatten().flatten().next();
             println!("{name}: {}", loss.map_or("ok".to_owned(), |it| format!("blocked ({it})")));
@@ -77,4 +78,9 @@ fn a_cache_survives_every_fault_at_every_step() {
 #[test]
 fn a_durable_cluster_survives_every_fault_at_every_step() {
     enumerate(Preset::Durable);
+}
+
+#[test]
+fn a_classic_cluster_survives_every_fault_at_every_step() {
+    enumerate(Preset::Classic);
 }

@@ -3,19 +3,22 @@
 use std::fmt;
 
 use protocols::base::Millis;
+use protocols::cluster::Admin;
 use protocols::cluster::autopilot::Shape;
 
-use crate::cluster::world::fleet::{Fleet, Setup};
+use crate::cluster::world::fleet::{Fleet, Mishap, Setup};
 use crate::shared::files::Persistence;
 
 /// The seed of the node IDs, the network's delays and the clients' requests. It selects no fault.
 const SEED: u64 = 1;
 
-/// The settings of one of the chart's presets.
+/// The settings of one of the chart's presets, or those of an ordinary Redis Cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Preset {
     Cache,
     Durable,
+    /// Data files without the write guarantee, so only the primaries' votes replace a primary.
+    Classic,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,7 +28,7 @@ pub enum Change {
     Growing,
     /// A shard is drained.
     Shrinking,
-    /// The coordinator loses its disk.
+    /// The coordinator loses its disk, or in a classic cluster its machine.
     Replacing,
     /// A cache loses the coordinator's shard. A durable shard loses all nodes but one replica, on
     /// which an operator gives up the data.
@@ -34,12 +37,16 @@ pub enum Change {
     Splitting,
     /// A shard is drained, and its nodes join the other shards.
     Merging,
+    /// A primary hands its shard over to a replica, as in a rolling update.
+    FailingOver,
+    /// A durable shard does that after the only other shard has lost its machines.
+    Surviving,
 }
 
 impl Change {
     /// Growing comes first, so that the steps that it shares with forming meet all faults in a
     /// cluster with keys.
-    pub const ALL: [Change; 7] = [
+    const COMMON: [Change; 8] = [
         Change::Growing,
         Change::Forming,
         Change::Shrinking,
@@ -47,6 +54,7 @@ impl Change {
         Change::GivingUp,
         Change::Splitting,
         Change::Merging,
+        Change::FailingOver,
     ];
 }
 
@@ -65,7 +73,12 @@ impl fmt::Display for Scenario {
 impl Scenario {
     pub fn all() -> impl Iterator<Item = Scenario> {
         let presets = [Preset::Cache, Preset::Durable].into_iter();
-        presets.flat_map(|preset| Change::ALL.map(|change| Scenario { preset, change }))
+        let all =
+            presets.flat_map(|preset| Change::COMMON.map(|change| Scenario { preset, change }));
+        // Its other changes have the steps of a cache.
+        let elections = [Change::Replacing, Change::FailingOver];
+        all.chain(elections.map(|change| Scenario { preset: Preset::Classic, change }))
+            .chain([Scenario { preset: Preset::Durable, change: Change::Surviving }])
     }
 
     /// The shapes before and after the change. They are as small as failover allows, because a
@@ -76,11 +89,12 @@ impl Scenario {
             (Preset::Cache, Change::Shrinking) => [(4, 1), (3, 1)],
             (Preset::Cache, Change::Splitting) => [(3, 1), (4, 0)],
             (Preset::Cache, Change::Merging) => [(4, 0), (3, 1)],
-            (Preset::Cache, _) => [(3, 1); 2],
+            (Preset::Cache | Preset::Classic, _) => [(3, 1); 2],
             (Preset::Durable, Change::Growing) => [(1, 2), (2, 2)],
             (Preset::Durable, Change::Shrinking) => [(2, 2), (1, 2)],
             (Preset::Durable, Change::Splitting) => [(1, 5), (2, 2)],
             (Preset::Durable, Change::Merging) => [(2, 2), (1, 5)],
+            (Preset::Durable, Change::FailingOver | Change::Surviving) => [(2, 2); 2],
             (Preset::Durable, _) => [(1, 2); 2],
         };
         shapes.map(|(shards, replicas)| Shape { shards, replicas })
@@ -92,13 +106,16 @@ impl Scenario {
     }
 
     pub fn destroys_disks(self) -> bool {
-        matches!(self.change, Change::Replacing | Change::GivingUp)
+        matches!(self.change, Change::Replacing | Change::GivingUp | Change::Surviving)
     }
 
     /// A fleet at the moment at which the change begins. It records its steps from then on.
     pub fn begin(self) -> Fleet {
         let (acks, persistence) = match self.preset {
             Preset::Cache => (0, Persistence::None),
+            Preset::Classic => (0, Persistence::Always),
+            // A crash then costs a primary the end of its log, so that it must hand its role on.
+            Preset::Durable if self.change == Change::Surviving => (1, Persistence::Everysec),
             Preset::Durable => (1, Persistence::Always),
         };
         let replace_after = Millis(1000);
@@ -112,19 +129,29 @@ impl Scenario {
             fleet.check_rest();
         }
         fleet.world.plane.clients.rate = 0.2;
+        // With the guarantee, the checker of lost writes is always armed.
+        fleet.world.plane.is_lossless = acks == 0 && !self.destroys_disks();
         fleet.shape = after;
         while fleet.roll().is_some() {}
         fleet.add_missing();
-        if self.destroys_disks() {
-            self.destroy_disks(&mut fleet);
+        match self.change {
+            Change::Replacing | Change::GivingUp => self.destroy_disks(&mut fleet),
+            Change::FailingOver => begin_failover(&mut fleet),
+            Change::Surviving => begin_failover_without_voters(&mut fleet),
+            _ => {}
         }
-        fleet.world.journal = Some(Vec::new());
+        fleet.world.journal.get_or_insert_default();
         fleet
     }
 
     fn destroy_disks(self, fleet: &mut Fleet) {
         let primary = fleet.last_coordinator().expect("the cluster has formed");
         let replicas = fleet.world.replicas_of(primary);
+        if self.preset == Preset::Classic {
+            // Without a namesake, the lost node stays known for `autopilot-replace-after`.
+            fleet.remove(primary);
+            return fleet.add_missing();
+        }
         fleet.wipe(primary, false);
         if self.change == Change::GivingUp {
             fleet.wipe(replicas[0], false);
@@ -134,4 +161,25 @@ impl Scenario {
             }
         }
     }
+}
+
+/// Fails over the primary with the lowest ID, once the one with the highest ID has a newer epoch.
+/// [`Mishap::EpochCollision`] needs such a pair.
+fn begin_failover(fleet: &mut Fleet) {
+    let mut primaries = fleet.owners();
+    primaries.sort_by_key(|node| fleet.world.id(*node));
+    let [lowest, .., highest] = primaries[..] else { panic!("the cluster has two shards") };
+    fleet.world.admin(highest, &Admin::BumpEpoch).expect("any node takes the command");
+    fleet.run(Millis(1000));
+    fleet.world.plane.clients.rate = 1.0;
+    fleet.world.journal = Some(Vec::new());
+    fleet.suffer(Mishap::Failover, lowest);
+}
+
+fn begin_failover_without_voters(fleet: &mut Fleet) {
+    let [lost, survivor] = fleet.owners()[..] else { panic!("the cluster has two shards") };
+    fleet.world.shard_of(lost).into_iter().for_each(|node| fleet.remove(node));
+    fleet.run(Millis(3000));
+    fleet.world.journal = Some(Vec::new());
+    fleet.suffer(Mishap::Failover, survivor);
 }

@@ -157,3 +157,26 @@ fn replica_is_not_in_sync_before_it_follows_its_new_primary() {
         assert!(report.contains("a link that it does not have"), "{report}");
     }
 }
+
+#[test]
+fn epoch_collision_does_not_undo_a_manual_failover() {
+    recovers("Cache FailingOver; EpochCollision of primary at sent AuthRequest #1");
+}
+
+#[test]
+fn loss_of_a_voter_before_it_has_confirmed_a_successor_is_reported() {
+    let case = "Classic Replacing; LostDisk of voter 1 at promotion #1";
+    assert_eq!(replay(case).as_deref(), Some("most primaries lost"));
+}
+
+#[test]
+fn successor_of_a_target_claims_no_slots_that_its_primary_has_refused() {
+    recovers("Cache Shrinking; Failover of actor at import: RequestPause #1");
+    recovers("Cache Shrinking; Failover of partner at export: Grant #1");
+}
+
+#[test]
+fn primary_that_has_lost_writes_hands_over_without_a_majority_of_the_primaries() {
+    let case = "Durable Surviving; Kill of primary at sent MfStart #1";
+    assert_eq!(replay(case).as_deref(), Some("all copies lost"));
+}

@@ -34,10 +34,11 @@ pub enum Depth {
 }
 
 impl Depth {
-    /// The default depth leaves out the two longest changes, which mostly repeat the steps of
-    /// growing and shrinking.
+    /// The default depth leaves out the three longest changes, which mostly repeat the steps of the
+    /// others.
     pub fn covers(self, scenario: Scenario) -> bool {
-        self != Depth::Steps || !matches!(scenario.change, Change::Splitting | Change::Merging)
+        self != Depth::Steps
+            || !matches!(scenario.change, Change::Splitting | Change::Merging | Change::Surviving)
     }
 }
 
@@ -131,8 +132,13 @@ impl Search<'_> {
                 }
             }
         }
-        assert!(trial.fleet.flaw().is_none(), "the fault-free run has further steps");
-        assert_eq!(trial.finish(), None);
+        let is_blocked = trial.scenario.change == Change::Surviving;
+        assert_eq!(
+            trial.fleet.flaw().is_some(),
+            is_blocked,
+            "the fault-free run has further steps"
+        );
+        assert_eq!(trial.finish().is_some(), is_blocked);
     }
 
     /// `shard` has the nodes of the first victim's shard at the time of the first fault.

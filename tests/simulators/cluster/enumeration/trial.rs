@@ -36,7 +36,7 @@ pub struct Injection {
 #[derive(Clone)]
 pub struct Trial {
     pub fleet: Fleet,
-    scenario: Scenario,
+    pub scenario: Scenario,
     pub mishaps: Vec<Mishap>,
     occurrences: BTreeMap<String, usize>,
     /// The time of the latest fault, or of the start.
@@ -136,7 +136,8 @@ impl Trial {
     }
 
     /// The nodes that a step involves, each with its role. A node may have several roles.
-    fn involved(&self, actor: usize) -> Vec<(String, usize)> {
+    fn involved(&self, point: &Point) -> Vec<(String, usize)> {
+        let actor = point.actor;
         let world = &self.fleet.world;
         let mut nodes = vec![("actor".to_owned(), actor)];
         if !world.is_up(actor) {
@@ -154,14 +155,19 @@ impl Trial {
             nodes.extend(partner.map(|node| ("partner".to_owned(), node)));
         }
         nodes.extend(self.fleet.last_coordinator().map(|node| ("coordinator".to_owned(), node)));
+        if point.step == "promotion" {
+            // The other shards' primaries have yet to confirm it.
+            let voters = self.fleet.owners().into_iter().filter(|it| *it != actor);
+            nodes.extend(voters.zip(1..).map(|(node, number)| (format!("voter {number}"), node)));
+        }
         nodes
     }
 
     /// Every fault on every node that a step involves.
     pub fn injections(&self, point: &Point) -> Vec<Injection> {
-        let Point { actor, step, occurrence } = point;
+        let Point { step, occurrence, .. } = point;
         let mut all = Vec::new();
-        for (role, victim) in self.involved(*actor) {
+        for (role, victim) in self.involved(point) {
             all.extend(Mishap::ALL.iter().map(|&mishap| {
                 let name = format!("{mishap:?} of {role} at {step} #{occurrence}");
                 Injection { mishap, victim, name }
@@ -177,6 +183,10 @@ impl Trial {
         self.disturbed_at = self.fleet.world.now;
         let until = self.disturbed_at + injection.mishap.span();
         self.faults_until = self.faults_until.max(Some(until));
+        let plane = &mut self.fleet.world.plane;
+        if injection.mishap.may_lose_writes() && std::mem::take(&mut plane.is_lossless) {
+            plane.clients.history.forget();
+        }
         self.fleet.suffer(injection.mishap, injection.victim);
     }
 
@@ -194,6 +204,10 @@ impl Trial {
         let loss = self.fleet.loss().expect("a blocked fleet has a loss");
         if !self.scenario.destroys_disks() && !self.mishaps.iter().any(|it| it.destroys_disks()) {
             self.fleet.fail(&format!("blocked although no disk is lost: {loss}"));
+        }
+        if let Some(node) = self.fleet.intact_shard_without_leader() {
+            self.fleet
+                .fail(&format!("the loss in another shard leaves node {node} without a leader"));
         }
         Some(loss.to_string())
     }

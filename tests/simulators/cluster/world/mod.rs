@@ -19,6 +19,7 @@ mod traffic;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use bytes::Bytes;
 use protocols::base::{Millis, NodeId, Rng, Slot, SlotSet};
 use protocols::cluster::key_transfers::KeyTransfers;
 use protocols::cluster::migration::PausedSlots;
@@ -98,6 +99,7 @@ pub struct SimNode {
     /// Its keys by slot, written by clients or imported. Used only with atomic slot migrations.
     pub keys: BTreeMap<Slot, BTreeSet<u64>>,
     pub paused_slots: PausedSlots,
+    last_heartbeat: Option<Bytes>,
 }
 
 /// Counts of the events in a run. Tests check them, because a run without faults proves nothing.
@@ -239,6 +241,7 @@ impl World {
             is_retired: false,
             keys: BTreeMap::new(),
             paused_slots: PausedSlots::default(),
+            last_heartbeat: None,
         });
         self.start(index);
         index

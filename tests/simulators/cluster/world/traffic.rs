@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use protocols::base::{Millis, NodeId};
 use protocols::cluster::Input;
-use protocols::cluster::frame::{Body, Frame};
+use protocols::cluster::frame::{Body, Frame, HeartbeatKind};
 use protocols::cluster::link::{LinkId, Opened};
 
 use super::{Event, World};
@@ -17,6 +17,9 @@ impl World {
         let decoded = Frame::decode(&frame).expect("what a node sends can be read");
         if self.keeps_data > 0 {
             self.reach_frame(node, &decoded.body);
+        }
+        if matches!(decoded.body, Body::Heartbeat(_)) {
+            self.nodes[node].last_heartbeat = Some(frame.clone());
         }
         let receiver = self.network.peer_of(link).map_or(node, |end| end.node);
         let (epoch, vote) = self.nodes[node].disk.durable_epochs();
@@ -45,6 +48,22 @@ impl World {
             let after = arrival.at.since(self.now);
             self.schedule(after, Event::Arrive { to: arrival.to, frame });
         }
+    }
+
+    /// A PONG that makes the primary `node` resolve an epoch collision. Its sender has a higher ID,
+    /// and has moved on to a newer config epoch, so the frame changes no table.
+    pub(super) fn colliding_heartbeat(&self, node: usize) -> Option<Input> {
+        let table = self.nodes[node].machine.as_ref().filter(|_| self.is_awake(node))?.table();
+        let me = Some(table.me()).filter(|me| me.is_primary())?;
+        let mut rivals = table.iter().filter(|it| it.is_primary() && it.id > me.id);
+        let rival = rivals.find(|it| it.config_epoch > me.config_epoch)?;
+        let sender = &self.nodes[self.find(rival.id)?];
+        let link = sender.machine.as_ref()?.table().get(me.id)?.gossip.outbound?;
+        let mut frame = Frame::decode(sender.last_heartbeat.as_ref()?).ok()?;
+        let Body::Heartbeat(heartbeat) = &mut frame.body else { return None };
+        heartbeat.kind = HeartbeatKind::Pong;
+        frame.header.config_epoch = me.config_epoch;
+        Some(Input::Received { link: self.network.peer_of(link)?.link, frame: frame.encode() })
     }
 
     /// Reports a frame as a protocol step, unless it is routine.

@@ -3,7 +3,9 @@
 mod roles;
 
 use super::*;
+use crate::base::JobId;
 use crate::cluster::admin::{Failover, LocalKeys};
+use crate::cluster::migration::{Command, ImportEvent, Stage};
 
 pub(super) struct NoKeys;
 
@@ -92,6 +94,26 @@ fn requested(kind: Failover) -> Fixture {
     let answer = fixture.admin(&Admin::Failover(kind));
     assert_eq!(answer, Ok(Value::ok()));
     fixture
+}
+
+#[test]
+fn a_successor_deletes_the_keys_of_an_import_that_has_just_failed() {
+    let mut fixture = requested(Failover::Ask);
+    let job = JobId::random(&mut Rng::from_seed(1));
+    for event in [
+        ImportEvent::Establish { job, source: id('c'), slots: slots(200..210) },
+        ImportEvent::Finish { job, stage: Stage::Failed },
+        ImportEvent::Granted { job },
+    ] {
+        fixture.admin(&Admin::Migration(Command::Replicated(event))).expect("never refused");
+    }
+    fixture.admin(&Admin::Failover(Failover::Takeover)).expect("a replica");
+    fixture.step(Input::Promoted);
+    fixture.advance_clock(Millis(100), "c");
+    assert_eq!(fixture.machine.table().me().slots, slots(100..200));
+    let is_drop =
+        |it: &Action| matches!(it, Action::DropSlotKeys(lost) if *lost == slots(200..210));
+    assert!(fixture.actions.iter().any(is_drop));
 }
 
 fn requests(fixture: &mut Fixture) -> Vec<Frame> {

@@ -53,6 +53,16 @@ impl Fleet {
         }
     }
 
+    /// The primary of a shard that has the write guarantee and no loss, but no leader either.
+    pub fn intact_shard_without_leader(&self) -> Option<usize> {
+        self.owners().into_iter().find(|node| {
+            let member = &self.world.stored(*node).member;
+            self.setup.acks > 0
+                && member.leader_term().is_none()
+                && self.loss_of_shard(*node).is_none()
+        })
+    }
+
     /// The nodes that have this name in some table.
     fn named(&self, name: &str) -> impl Iterator<Item = usize> {
         let mut ids = BTreeSet::new();
@@ -70,6 +80,12 @@ impl Fleet {
     /// The nodes that own slots in a node's table.
     fn voters_of(&self, node: usize) -> BTreeSet<NodeId> {
         self.world.machine(node).table().iter().filter(|it| it.is_voter()).map(|it| it.id).collect()
+    }
+
+    /// A primary, or its predecessor while its election is unconfirmed. It cannot vote until then.
+    fn confirmed_primary(&self, id: NodeId) -> NodeId {
+        let machine = self.world.find(id).and_then(|it| self.world.nodes[it].machine.as_ref());
+        machine.and_then(|it| it.unconfirmed_over()).unwrap_or(id)
     }
 
     /// Whether a node last had a slot that no running node claims.
@@ -116,7 +132,8 @@ impl Fleet {
         let gone = self.gone();
         let lacks_majority = |it: usize| {
             let voters = self.voters_of(it);
-            !voters.is_empty() && 2 * (&voters & &gone).len() >= voters.len()
+            let lost = voters.iter().filter(|id| gone.contains(&self.confirmed_primary(**id)));
+            !voters.is_empty() && 2 * lost.count() >= voters.len()
         };
         let own = world.stored(node);
         let mut shard: Vec<_> = world.shard_of(node);

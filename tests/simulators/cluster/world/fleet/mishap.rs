@@ -58,6 +58,8 @@ mishaps! {
     Mute: Node, LONG;
     /// The node's messages are lost for a moment, which breaks the links that carry them.
     LostMessages: Node, BRIEF;
+    /// A primary gets a delayed heartbeat, in which another primary has the same config epoch.
+    EpochCollision: Node, BRIEF;
     ClockAhead: Node, BRIEF;
     ClockBack: Node, BRIEF;
     /// The node cannot save `nodes.conf`.
@@ -97,6 +99,11 @@ impl Mishap {
         matches!(self, Mishap::LostDisk | Mishap::LostMachine | Mishap::LostShard)
     }
 
+    /// Whether a cluster without the write guarantee may lose acknowledged writes.
+    pub fn may_lose_writes(self) -> bool {
+        !matches!(self, Mishap::Failover | Mishap::EpochCollision)
+    }
+
     /// Whether a cluster with complete shards must serve all keys while the fault stays in place.
     pub fn is_tolerated(self) -> bool {
         matches!(self, Mishap::Absence | Mishap::Isolate | Mishap::LostMachine | Mishap::ZoneOutage)
@@ -114,6 +121,7 @@ impl Fleet {
             if nodes.len() > 1 { nodes } else { Vec::new() }
         };
         let is_void = match mishap {
+            Mishap::EpochCollision => world.colliding_heartbeat(victim).is_none(),
             Mishap::FullDisk => self.setup.is_cache(),
             Mishap::SplitShard => group(world.shard_of(victim)).is_empty(),
             Mishap::SplitFromCoordinator => self.last_coordinator().is_none_or(|it| it == victim),
@@ -159,6 +167,9 @@ impl Fleet {
             Mishap::SplitFromCoordinator => world.cut_off(&nodes, coordinator.as_slice()),
             Mishap::Mute | Mishap::LostMessages => {
                 world.network.partition(world.nodes.len(), &each.collect(), true)
+            }
+            Mishap::EpochCollision => {
+                world.step(victim, world.colliding_heartbeat(victim).expect("it has an effect"))
             }
             Mishap::ClockAhead => world.nodes[victim].clock_ahead += CLOCK_JUMP_MS,
             Mishap::ClockBack => world.nodes[victim].clock_ahead -= CLOCK_JUMP_MS,
