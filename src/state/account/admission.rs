@@ -140,11 +140,17 @@ impl<'a> Admission<'a> {
                 is_waiting: false,
             })
         });
+        // A value of some kilobytes must not wait for all the megabytes ahead of it. Work that has
+        // grown before may go on growing, and would then hold its memory while it waits.
+        let is_modest = work.expected == 0
+            && held.missing > 0
+            && held.wanted().max(held.missing) <= balance.unqueued_max();
         let balance = Balance { charged: balance.charged + held.wanted(), ..balance };
-        if std::mem::replace(&mut work.has_entered, balance.is_short()) && !balance.is_short() {
+        let must_queue = balance.is_short() && !is_modest;
+        if std::mem::replace(&mut work.has_entered, must_queue) && !must_queue {
             self.queue.lock().leave(work.ticket);
         }
-        work.is_waiting = balance.is_short() && !self.queue.lock().enter(work.ticket, waker);
+        work.is_waiting = must_queue && !self.queue.lock().enter(work.ticket, waker);
         !work.is_waiting
     }
 

@@ -40,6 +40,8 @@ const PORTIONS: usize = 256;
 const HALVINGS: usize = 8;
 /// It stops shrinking once every client could take this many portions from what is left.
 const PORTIONS_PER_CLIENT: usize = 6;
+/// See [`Balance::unqueued_max`].
+const UNQUEUED_PARTS: usize = 16;
 /// A client that waits for room is woken for one in this many reviews. Hundreds of them would
 /// otherwise take the processor from the one that they wait for.
 pub const DELAYED_REVIEW_EVERY: u64 = 10;
@@ -209,6 +211,13 @@ impl Balance {
     pub fn small_reply_max(self) -> usize {
         let left = self.capacity.saturating_sub(self.charged);
         (left / self.clients.max(1)).clamp(SMALL_REPLY_MIN, SMALL_MAX)
+    }
+
+    /// The largest first reservation of a request that need not queue. Each takes a fraction of
+    /// what is left below seven eighths, so any number of them stay below that mark.
+    #[must_use]
+    pub fn unqueued_max(self) -> usize {
+        (self.capacity - self.capacity / 8).saturating_sub(self.charged) / UNQUEUED_PARTS
     }
 
     /// The most bytes that a connection may put into each buffer on its data's way: a power of two.

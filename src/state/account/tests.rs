@@ -160,3 +160,26 @@ fn portions_leave_room_for_a_thousand_stalled_readers() {
     }
     assert_eq!(Balance { capacity: 1, charged: usize::MAX, clients: 0 }.portion(), PORTION_MIN);
 }
+
+#[test]
+fn modest_values_pass_the_queue_once_and_leave_an_eighth_of_the_capacity() {
+    let queue = Mutex::new(Queue::with_backoff());
+    assert!(queue.lock().enter((Millis::ZERO, 0), Waker::noop()), "another connection overdraws");
+    let value = |missing| Holding { total: READ, collected: READ, missing };
+    let ask = |admission: &mut Admission<'_>, held, charged| {
+        let balance = Balance { capacity: CAPACITY, charged, clients: 300 };
+        admission.ask(held, balance, (Millis(1), 1), Waker::noop())
+    };
+    for (missing, passes) in [(0, false), (200_000, true), (300_000, false)] {
+        assert_eq!(ask(&mut Admission::new(&queue), value(missing), 24 * MB), passes, "{missing}");
+    }
+    let mut growing = Admission::new(&queue);
+    assert!(ask(&mut growing, value(50_000), 24 * MB));
+    growing.reserve(value(50_000));
+    assert!(!ask(&mut growing, value(50_000), 24 * MB));
+    let mut charged = 24 * MB;
+    while ask(&mut Admission::new(&queue), value(50_000), charged) {
+        charged += 50_000;
+        assert!(charged <= 28 * MB);
+    }
+}
