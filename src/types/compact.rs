@@ -137,6 +137,13 @@ impl<T> Drop for PackOr<T> {
     }
 }
 
+/// Asks the CPU to fetch all cache lines of a value.
+#[inline]
+pub fn prefetch_value<T: ?Sized>(value: &T) {
+    let start = std::ptr::from_ref(value).cast::<u8>();
+    (0..size_of_val(value)).step_by(64).for_each(|offset| prefetch(start.wrapping_add(offset)));
+}
+
 /// Asks the CPU to fetch the cache line at `pointer`, which need not be valid.
 #[inline]
 pub fn prefetch<T>(pointer: *const T) {

@@ -31,6 +31,7 @@ use crate::gateway::{self, Closure, Next, Router};
 use crate::resp::OutputQueue;
 use crate::server::net::{is_tls_hello, log_rejection};
 use crate::state::ClientFlags;
+use crate::types::compact::prefetch_value;
 
 /// The most rounds that a connection runs on its own node before it yields to the worker's other
 /// connections.
@@ -110,6 +111,10 @@ impl Gateway {
 
     /// Reads, runs and writes once. Ready when the connection is over.
     fn turn(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        // With hundreds of clients, this state has left the cache. Its misses should overlap.
+        prefetch_value(self);
+        prefetch_value(&*self.home.session.client.shared);
+        prefetch_value(self.router.links.as_slice());
         if self.home.suspended.is_some() {
             ready!(self.home.resume(cx));
         }
