@@ -1,12 +1,12 @@
 //! The recipes of the pages in `docs/operating/`, run as printed. Each section with `sh` blocks
 //! runs in an empty directory, in its own network namespace (so all ports are free) and its own PID
-//! namespace (so its processes end with it).
+//! namespace (so its processes end with it). The tutorial runs as one such recipe.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::{env, fs};
 
-use support::{Kind, may_unshare};
+use support::{Kind, client_libraries, may_unshare};
 
 /// Shell setup for every recipe. Error replies fail the recipe, and `redis-cli` waits until a
 /// server that was just started has loaded its data.
@@ -98,5 +98,18 @@ fn every_recipe_of_the_manual_works_as_printed() {
         if let Err(printed) = run(recipe) {
             panic!("{name}\n{recipe}\n--- printed\n{printed}");
         }
+    }
+}
+
+#[test]
+#[ignore = "needs namespaces"]
+fn tutorial_works_as_printed() {
+    let Some(tools) = client_libraries() else { return };
+    if !Kind::Redis.is_installed() || !may_unshare("-rnpf") {
+        return;
+    }
+    let check = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/operations/tutorial/check.py");
+    if let Err(printed) = run(&format!("'{}/venv/bin/python' '{check}'", tools.display())) {
+        panic!("{printed}");
     }
 }
