@@ -292,24 +292,30 @@ fn sort_key(name: &str) -> Vec<(usize, Vec<u8>)> {
 fn shards<'a>(members: &[Member<'a>]) -> Vec<Shard<'a>> {
     let by_id: BTreeMap<_, _> = members.iter().map(|it| (it.entry.id, it)).collect();
     let mut by_head: BTreeMap<NodeId, Vec<Member<'a>>> = BTreeMap::new();
+    let is_forming = is_forming(members);
     let mut served = 0;
     for member in members {
         by_head.entry(head(member, &by_id)).or_default().push(*member);
-        if member.live.is_some_and(Status::is_steady) {
+        // A restarted primary is down until it has read its log, which may have an open grant.
+        if member.live.is_some_and(|node| node.is_steady() && (is_forming || !node.is_down)) {
             served += member.entry.slot_count();
         }
     }
-    let is_covered = served == if is_forming(members) { 1 } else { Slot::COUNT };
+    let is_covered = served == if is_forming { 1 } else { Slot::COUNT };
     let mut shards = Vec::new();
     for &primary in members {
         let is_remnant = primary.live.is_some_and(|node| is_remnant(node, members));
         if let Some(members) = by_head.remove(&primary.entry.id) {
             let slots = primary.entry.slot_count();
+            // The nodes answer at different times, so a failover can make a replica look left over.
+            // Only its own answer is known to be current when it takes a step.
+            let mut live = members.iter().filter_map(|member| member.live);
+            let serves_slots = slots > 0 || live.any(Status::is_in_shard_with_slots);
             shards.push(Shard {
                 primary,
                 members,
                 slots,
-                is_redundant: slots == 0 && is_covered,
+                is_redundant: is_covered && !serves_slots,
                 is_remnant,
             });
         }

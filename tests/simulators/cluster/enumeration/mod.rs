@@ -3,6 +3,7 @@
 //! A *case* is a scenario with one or two faults, and has a name such as
 //! `Durable Growing; LostDisk of actor at export: Grant #1`.
 
+mod mixed_polls;
 mod scenario;
 mod scripted;
 mod search;

@@ -259,7 +259,11 @@ impl Fleet {
             let importing = table.open().importing.keys().copied().collect();
             let stray: SlotSet = self.world.key_slots(node).union(&importing).without(&me.slots);
             let stray = stray.intersection(&self.world.plane.old_keys);
-            let is_advised = self.status(node).local.verdict.reason.contains("--delete-stray-keys");
+            let name = self.status(node).me.name();
+            let is_advised = self.world.running().into_iter().any(|it| {
+                let reason = self.reason(it);
+                reason.contains("--delete-stray-keys") && (it == node || reason.starts_with(&name))
+            });
             if me.is_primary() && !stray.is_empty() && is_advised {
                 self.count("stray keys deleted");
                 stray.iter().for_each(|slot| self.world.set_slot(node, slot, SetSlot::Stable));
