@@ -83,7 +83,8 @@ def main() -> None:
     outputs = run([block for block, _ in steps])
     for (block, shown), output in zip(steps, outputs, strict=True):
         if "X-Cache: unavailable" in output:
-            continue  # A busy machine can exceed the shop's short timeout.
+            print(f"not compared, because the shop's timeout has passed on a busy machine:\n{block}")
+            continue
         assert shape(output) == shape(shown), f"{block}printed\n{output}instead of\n{shown}"
     check_effects(outputs)
 

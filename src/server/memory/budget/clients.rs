@@ -137,7 +137,8 @@ fn close_clients(server: &Server, seen: &Observation, held: u64) {
     };
     let holders = server.clients.filter(is_eligible).into_iter().map(holder).collect();
     // Clients that are closing are selected again, so that others are not closed in their place.
-    for Holder { client, bytes, .. } in select(holders, held / 4, seen.is_endangered_by(held)) {
+    for holder in select(holders, held / 4, seen.is_endangered_by(held)) {
+        let Holder { client, bytes, stalled_reviews, .. } = holder;
         if !client.is_killed() {
             server.stats.budget.closed_clients.fetch_add(1, Relaxed);
             let Observation { used, limit, .. } = *seen;
@@ -146,6 +147,7 @@ fn close_clients(server: &Server, seen: &Observation, held: u64) {
                 bytes,
                 used,
                 limit,
+                stalled_ms = u64::from(stalled_reviews) * REVIEW_INTERVAL.0,
                 "memory budget: dropping a client"
             );
             client.mark_killed();
