@@ -102,8 +102,9 @@ fn every_recipe_of_the_manual_works_as_printed() {
 }
 
 #[test]
-#[ignore = "needs namespaces"]
+#[ignore = "needs an idle machine"]
 fn tutorial_works_as_printed() {
+    support::run_alone();
     let Some(tools) = client_libraries() else { return };
     if !Kind::Redis.is_installed() || !may_unshare("-rnpf") {
         return;
