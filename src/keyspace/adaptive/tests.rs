@@ -317,3 +317,14 @@ fn estimate_is_unknown_while_the_sample_lacks_the_existing_keys() {
         assert_eq!(cache.keyspace.adaptive().hit_ratios().unwrap().estimated, expected);
     }
 }
+
+#[test]
+fn first_tick_fits_the_sampling_rate_to_the_existing_keys() {
+    // The table has 16,384 positions, and eight ranks halve the initial rate of a quarter.
+    for (keys, ranks) in [(65_536, 240), (65_537, 239), (1 << 20, 208), (u64::MAX, 0)] {
+        let mut estimator = Estimator::default();
+        estimator.configure(1 << 30, false);
+        estimator.end_tick([0; 2], keys, 0.0);
+        assert_eq!(estimator.ranks(), ranks, "{keys}");
+    }
+}

@@ -15,9 +15,6 @@ use crate::state::control::{MemoryRequest, ReplyHandle};
 use crate::state::metrics::memory::Resources;
 use crate::types::blocks;
 
-/// The clock ticks per second that `/proc` counts in.
-const TICKS_PER_SECOND: f64 = 100.0;
-
 /// The number of ticks between checks of a thread's allocator cache: 5 seconds.
 const TICKS_PER_LOOK: u32 = 50;
 /// A thread that has allocated and freed less than this since the last check is quiet.
@@ -30,21 +27,18 @@ static SYSTEM_BYTES: LazyLock<u64> = LazyLock::new(|| {
     total.and_then(|line| line.split_whitespace().next()?.parse().ok()).unwrap_or(0) * 1024
 });
 
-/// Takes a sample, in about 100 microseconds. Values that cannot be read stay zero.
+static RESIDENT_SIZE: LazyLock<ResidentSize> = LazyLock::new(ResidentSize::open);
+
+/// Takes a sample. Values that cannot be read stay zero.
 pub(in crate::server) fn read(startup: u64) -> Resources {
-    let mut resources =
-        refresh_memory(Resources { startup, system: *SYSTEM_BYTES, ..Resources::default() });
-    // The fields after the executable's name, which may hold spaces, begin after its closing `)`.
-    if let Ok(stat) = fs::read_to_string("/proc/self/stat")
-        && let Some((_, fields)) = stat.rsplit_once(')')
-    {
-        let fields = numbers(fields);
-        let seconds =
-            |index: usize| fields.get(index).map_or(0.0, |&t| t as f64 / TICKS_PER_SECOND);
-        resources.cpu_user_seconds = seconds(11);
-        resources.cpu_system_seconds = seconds(12);
-    }
-    resources
+    let (user_micros, system_micros) = cpu_micros(libc::RUSAGE_SELF);
+    refresh_memory(Resources {
+        startup,
+        system: *SYSTEM_BYTES,
+        cpu_user_seconds: user_micros as f64 / 1e6,
+        cpu_system_seconds: system_micros as f64 / 1e6,
+        ..Resources::default()
+    })
 }
 
 /// Reads all memory sizes of a sample again, so that they are consistent with each other. Takes
@@ -58,9 +52,7 @@ pub(in crate::server) fn refresh_memory(mut resources: Resources) -> Resources {
     resources.allocated = (allocated as u64).saturating_sub(blocks::idle_bytes());
     resources.active = active as u64;
     resources.resident = resident as u64;
-    if let Ok(statm) = fs::read_to_string("/proc/self/statm") {
-        resources.rss = numbers(&statm).get(1).copied().unwrap_or_default() * page_bytes();
-    }
+    resources.rss = RESIDENT_SIZE.read();
     resources
 }
 
@@ -99,10 +91,6 @@ pub(in crate::server) fn free_page_bytes() -> u64 {
         Ok(stats::resident::read()?.saturating_sub(used))
     };
     read().unwrap_or(0) as u64
-}
-
-fn numbers(text: &str) -> Vec<u64> {
-    text.split_whitespace().map(|field| field.parse().unwrap_or_default()).collect()
 }
 
 /// Serves MEMORY MALLOC-STATS and MEMORY PURGE.
@@ -211,12 +199,16 @@ fn moved_bytes() -> u64 {
 
 /// The user and system CPU time of the calling thread, in microseconds.
 #[cfg(target_os = "linux")]
-#[expect(unsafe_code, reason = "`getrusage` has no safe form")]
 pub(in crate::server) fn thread_cpu_micros() -> (u64, u64) {
+    cpu_micros(libc::RUSAGE_THREAD)
+}
+
+#[expect(unsafe_code, reason = "`getrusage` has no safe form")]
+fn cpu_micros(who: libc::c_int) -> (u64, u64) {
     // SAFETY: all zeros is a valid `rusage`, and the call writes only to that struct.
     let usage = unsafe {
         let mut usage: libc::rusage = std::mem::zeroed();
-        libc::getrusage(libc::RUSAGE_THREAD, &raw mut usage);
+        libc::getrusage(who, &raw mut usage);
         usage
     };
     let micros = |time: libc::timeval| time.tv_sec as u64 * 1_000_000 + time.tv_usec as u64;

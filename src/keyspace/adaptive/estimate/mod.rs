@@ -143,6 +143,22 @@ impl Estimator {
 
     fn lower_rate(&mut self) {
         self.dropped = RANKS_MAX.min(self.dropped + 1);
+        self.remove_unsampled();
+    }
+
+    /// Lowers the rate until a sample of the existing keys fits the table. A policy that starts on
+    /// a full cache would otherwise rebuild the table for each rank, while requests wait.
+    fn fit_rate(&mut self, keys: u64) {
+        let before = self.dropped;
+        while self.ranks() > 0 && keys as f64 * self.rate() > self.positions_max() as f64 {
+            self.dropped += 1;
+        }
+        if self.dropped > before {
+            self.remove_unsampled();
+        }
+    }
+
+    fn remove_unsampled(&mut self) {
         let ranks = self.ranks();
         self.records.rebuild(self.records.positions().len(), |it| (it.tag as u8) < ranks);
     }
@@ -167,6 +183,7 @@ impl Estimator {
             self.records = Records::default();
             self.reset(totals);
         }
+        self.fit_rate(keys);
         // Restart the counts when the cache first becomes full: the misses until then say nothing
         // about its size.
         if self.is_outdated() || (!self.window_for.1 && self.is_full(ACTUAL)) {

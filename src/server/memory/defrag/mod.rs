@@ -32,9 +32,6 @@ use crate::types::blocks;
 const IDLE_INTERVAL: Duration = Duration::from_millis(100);
 /// The interval between attempts while a pass waits for a slot reservation to end.
 const BLOCKED_INTERVAL: Duration = Duration::from_millis(1);
-/// The most work of one step of the thread, about 20 microseconds. A worker on the same core waits
-/// that long.
-const THREAD_STEP_UNITS: u64 = 200;
 /// The most that all workers together allocate before they charge it to the allowance.
 const UNCHARGED_MAX: u64 = 1 << 20;
 /// The most that one writer allocates before it charges the allowance: one slab.
@@ -106,7 +103,7 @@ impl Shared {
         while !self.is_stopped.load(Ordering::Acquire) {
             let mut driver = self.driver.lock();
             let turn =
-                driver.turn(server, server.lane(Lane::Defrag), &self.resident, THREAD_STEP_UNITS);
+                driver.turn(server, server.lane(Lane::Defrag), &self.resident, pace.step_units());
             MutexGuard::unlock_fair(driver);
             match turn {
                 Turn::Idle => {

@@ -1,9 +1,15 @@
-//! The pace of the `defrag` thread: when it yields its core, and how long it sleeps.
+//! The pace of the `defrag` thread: the size of its steps, and the pauses between them.
 
 use std::time::Duration;
 
 /// The longest pause between two cycles. A cycle may seem long because it waited for a slot's lock.
 const PAUSE_MAX: Duration = Duration::from_millis(300);
+/// The intended duration of a step. A worker on the same core waits that long.
+const STEP: Duration = Duration::from_micros(20);
+/// The limits of a step's work. A unit is about one cache miss, which takes five times as long in
+/// some virtual machines as in others.
+const STEP_UNITS_MIN: u64 = 24;
+const STEP_UNITS_MAX: u64 = 200;
 
 /// What the thread does between two steps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,12 +27,20 @@ pub(super) struct Pace {
     /// The work of the current cycle.
     worked: Duration,
     yielded: Duration,
+    /// The work that would fit into [`STEP`] at the speed of the latest step.
+    fitting_units: u64,
 }
 
 impl Pace {
+    /// The work that the next step may do.
+    pub(super) fn step_units(&self) -> u64 {
+        self.fitting_units.clamp(STEP_UNITS_MIN, STEP_UNITS_MAX)
+    }
+
     /// Records a step. The thread is to work for `effort` percent of the time, a `cycle` at once.
     pub(super) fn after_step(&mut self, took: Duration, effort: u32, cycle: Duration) -> Pause {
         let pause_for = |work: Duration| (work * (100 - effort) / effort).min(PAUSE_MAX);
+        self.fitting_units = (self.step_units() as f64 * STEP.div_duration_f64(took)) as u64;
         self.worked += took;
         if self.worked < cycle {
             return if self.yielded < pause_for(cycle) { Pause::Yield } else { Pause::None };
@@ -46,7 +60,6 @@ impl Pace {
 mod tests {
     use super::*;
 
-    const STEP: Duration = Duration::from_micros(20);
     const CYCLE: Duration = Duration::from_micros(500);
 
     /// The thread's CPU share in percent and its number of yields, if each lasts `per_yield`.
@@ -67,6 +80,16 @@ mod tests {
         }
         let worked = STEP * 10_000;
         (worked.as_micros() * 100 / (worked + paused).as_micros(), yields)
+    }
+
+    #[test]
+    fn the_size_of_a_step_follows_the_speed_of_the_machine() {
+        let mut pace = Pace::default();
+        for (nanos_per_unit, units) in [(50, 200), (450, 44), (1_000_000, 24), (150, 133), (0, 200)]
+        {
+            pace.after_step(Duration::from_nanos(nanos_per_unit * pace.step_units()), 25, CYCLE);
+            assert_eq!(pace.step_units(), units, "{nanos_per_unit}");
+        }
     }
 
     #[test]
