@@ -26,7 +26,8 @@ pub(super) fn await_healthy_shards(inventory: &Inventory<'_>) -> Option<Plan> {
 fn silent_node(inventory: &Inventory<'_>) -> Option<Verdict> {
     let silent = inventory.members.iter().find(|member| member.is_awaited())?;
     let remedy = if !silent.entry.is_failing {
-        "check that it runs this release, and that its client port is reachable".to_owned()
+        "check that it is running, that its client port is reachable, and that it has this release"
+            .to_owned()
     } else if silent.dead_for.is_some() {
         "start it, or wait for autopilot-replace-after".to_owned()
     } else {
