@@ -21,12 +21,13 @@ const TICKS_PER_LOOK: u32 = 50;
 const QUIET_BYTES: u64 = 1 << 20;
 
 /// The machine's memory, or zero if it is unknown.
-static SYSTEM_BYTES: LazyLock<u64> = LazyLock::new(|| {
+pub(super) static SYSTEM_BYTES: LazyLock<u64> = LazyLock::new(|| {
     let meminfo = fs::read_to_string("/proc/meminfo").unwrap_or_default();
     let total = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:"));
     total.and_then(|line| line.split_whitespace().next()?.parse().ok()).unwrap_or(0) * 1024
 });
 
+/// Its file describes the process that opened it, so no sample may precede `daemonize`.
 static RESIDENT_SIZE: LazyLock<ResidentSize> = LazyLock::new(ResidentSize::open);
 
 /// Takes a sample. Values that cannot be read stay zero.

@@ -32,7 +32,7 @@ impl MemoryLimit {
         if let Some(dir) = mounts::configured_dir(settings).filter(|dir| !dir.is_dir()) {
             tracing::warn!(dir = %dir.display(), "cgroup-dir is not a directory");
         }
-        let mut limit = MemoryLimit::of(mounts::groups(settings), resources::read(0).system);
+        let mut limit = MemoryLimit::of(mounts::groups(settings), *resources::SYSTEM_BYTES);
         settings.set_memory_limits(limit.hard(), limit.lowest(), limit.system);
         limit.warn(settings);
         limit
