@@ -21,21 +21,29 @@ pub struct Cluster {
     pub others: Vec<TestServer>,
     /// With several shards, the hash tag of the current script's transactions.
     pub tag: Option<&'static str>,
+    /// If clients use the reference's gateway too, that cluster's other nodes.
+    pub reference_others: Vec<TestServer>,
+}
+
+/// The primary and the replica of a declared single shard.
+pub fn single_shard(start: impl Fn(&[&str]) -> TestServer) -> Vec<TestServer> {
+    let plain = ["--min-replicas-to-ack", "0", "--cluster-shard-failover", "no"];
+    let directives =
+        shards::directives(&[shards::SINGLE, &plain, &DEBUG, &["--worker-threads", "1"]].concat());
+    let [primary, replica] = [(); 2].map(|()| start(&directives));
+    assert!(primary.client().run("CLUSTER ADDSLOTSRANGE 0 16383").is_ok());
+    add_replica(&replica, &primary);
+    wait_for_full_sync(&replica, &primary);
+    support::wait_until_up(&[&primary, &replica]);
+    vec![primary, replica]
 }
 
 /// A standalone oracle, and the gateway of a replica in a declared single shard.
 pub fn on_replica(oracle: Oracle) -> Option<Pair> {
     let reference = oracle.start(&DEBUG)?;
-    let plain = ["--min-replicas-to-ack", "0", "--cluster-shard-failover", "no"];
-    let directives =
-        shards::directives(&[shards::SINGLE, &plain, &DEBUG, &["--worker-threads", "1"]].concat());
-    let [primary, replica] = [(); 2].map(|()| gateway::node(&directives));
-    assert!(primary.client().run("CLUSTER ADDSLOTSRANGE 0 16383").is_ok());
-    add_replica(&replica, &primary);
-    wait_for_full_sync(&replica, &primary);
-    support::wait_until_up(&[&primary, &replica]);
-    let mut pair = Pair::of(oracle, reference, replica);
-    pair.cluster = Some(Cluster { others: vec![primary], tag: None });
+    let mut others = single_shard(gateway::node);
+    let mut pair = Pair::of(oracle, reference, others.remove(1));
+    pair.cluster = Some(Cluster { others, tag: None, reference_others: Vec::new() });
     Some(pair)
 }
 
@@ -45,7 +53,7 @@ pub fn on_three_shards(oracle: Oracle) -> Option<Pair> {
     let reference = TestCluster::of(&[oracle.kind()]).nodes.remove(0);
     let mut others = gateway::primaries(&[]).nodes;
     let mut pair = Pair::of(oracle, reference, others.remove(1));
-    pair.cluster = Some(Cluster { others, tag: Some(TAGS[0]) });
+    pair.cluster = Some(Cluster { others, tag: Some(TAGS[0]), reference_others: Vec::new() });
     Some(pair)
 }
 
@@ -95,12 +103,18 @@ pub struct Filter {
     /// As in [`Cluster`].
     tag: Option<&'static str>,
     is_nested: bool,
+    /// The reference is a gateway too, so requests that span slots can be compared.
+    spans_slots: bool,
 }
 
 impl Filter {
     /// The filter for a new connection, or for the calls of a script. `None` without a gateway.
     pub fn of(pair: &Pair, is_script: bool) -> Option<Filter> {
-        pair.cluster.as_ref().map(|cluster| Filter { tag: cluster.tag, is_nested: is_script })
+        pair.cluster.as_ref().map(|cluster| Filter {
+            tag: cluster.tag,
+            is_nested: is_script,
+            spans_slots: !cluster.reference_others.is_empty(),
+        })
     }
 
     /// Whether the gateway offers the connection's next request, whatever its keys.
@@ -135,7 +149,8 @@ impl Filter {
         }
         let (Some(tag), Some(command)) = (self.tag, command(args)) else { return true };
         let needs_tag = self.is_nested || command.route == Route::Watch;
-        if !command.has_keys
+        if self.spans_slots
+            || !command.has_keys
             || !(needs_tag
                 || matches!(command.route, Route::Split(_) | Route::Subscribe | Route::Unsubscribe))
         {
@@ -180,7 +195,7 @@ pub fn without_remedies(reply: Value) -> Value {
 fn filter_leaves_out_only_what_the_gateway_refuses() {
     let lines = "SELECT 0,DBSIZE,CLIENT REPLY ON,MULTI,GET a,SELECT 1,KEYS *,SAVE,EXEC,SELECT 2";
     let left_out = |tag| {
-        let mut filter = Filter { tag, is_nested: false };
+        let mut filter = Filter { tag, ..Filter::default() };
         let lines = lines.split(',').filter(|it| !filter.offers(&Vec::from_iter(it.split(' '))));
         lines.collect::<Vec<_>>()
     };

@@ -129,13 +129,16 @@ impl Pair {
     /// The reference's endpoint and the subject's.
     pub fn endpoints(&self) -> [Endpoint; 2] {
         let is_restricted = self.cluster.is_some();
-        let [reference, mut subject] = [self.reference.port(), self.subject.port()]
-            .map(|port| Endpoint { port, nodes: vec![port], is_restricted });
-        if let Some(cluster) = &self.cluster {
-            subject.port = support::gateway::port(&self.subject);
-            subject.nodes.splice(..0, cluster.others.iter().map(TestServer::port));
-        }
-        [reference, subject]
+        let endpoint = |node: &TestServer, others: &[TestServer]| Endpoint {
+            port: if others.is_empty() { node.port() } else { support::gateway::port(node) },
+            nodes: others.iter().chain([node]).map(TestServer::port).collect(),
+            is_restricted,
+        };
+        let cluster = self.cluster.as_ref();
+        [
+            endpoint(&self.reference, cluster.map_or(&[], |it| &it.reference_others)),
+            endpoint(&self.subject, cluster.map_or(&[], |it| &it.others)),
+        ]
     }
 
     /// The current hash tag, if the subject has several shards.

@@ -31,10 +31,10 @@ pub struct Both {
     pub subject: Client,
     /// When the script began.
     pub since: Instant,
-    endpoint: Endpoint,
+    endpoints: [Endpoint; 2],
     filter: Option<Filter>,
-    /// If the subject has several shards, a connection to the own port of each primary.
-    shards: Vec<Client>,
+    /// If the subject has several shards, connections to the own ports of each side's primaries.
+    shards: Option<[Vec<Client>; 2]>,
 }
 
 /// A script's connections and what a transaction has queued on them.
@@ -58,21 +58,22 @@ pub struct Run<'a> {
 
 impl Both {
     fn connect(pair: &Pair) -> Both {
-        let [_, endpoint] = pair.endpoints();
+        let endpoints = pair.endpoints();
         let filter = Filter::of(pair, false);
-        let reference = pair.reference.client();
-        let subject = endpoint.client();
-        let shards = endpoint.nodes.iter().filter(|_| pair.tag().is_some());
-        let shards = shards.map(|port| Client::connect(*port)).collect();
-        let mut both = Both { reference, subject, since: Instant::now(), endpoint, filter, shards };
+        let [reference, subject] = endpoints.each_ref().map(Endpoint::client);
+        let connect = |side: &Endpoint| side.nodes.iter().map(|it| Client::connect(*it)).collect();
+        let shards = pair.tag().map(|_| endpoints.each_ref().map(connect));
+        let mut both =
+            Both { reference, subject, since: Instant::now(), endpoints, filter, shards };
         both.subject.set_read_limit(REPLY_TIMEOUT);
         both
     }
 
     pub fn ask<A: AsRef<[u8]>>(&mut self, args: &[A]) -> io::Result<Replies> {
-        let reference = self.reference.call(args);
-        let subject = self.endpoint.call(&mut self.subject, args)?;
-        Ok(match self.shards.is_empty() {
+        let reference =
+            self.endpoints[0].call(&mut self.reference, args).expect("the reference replies");
+        let subject = self.endpoints[1].call(&mut self.subject, args)?;
+        Ok(match self.shards.is_none() {
             true => (reference, subject),
             false => (without_remedies(reference), without_remedies(subject)),
         })
@@ -80,7 +81,7 @@ impl Both {
 
     /// Makes every shard send an end marker after its events. Returns the number of markers.
     fn mark_end_of_events(&mut self) -> io::Result<usize> {
-        if self.shards.is_empty() {
+        if self.shards.is_none() {
             return self.run("PUBLISH __key__:end x").map(|_| 1);
         }
         // The markers are key misses. Each causes two messages: keyspace and keyevent.
@@ -393,11 +394,13 @@ fn changes(other: &mut Both) -> io::Result<(i64, i64)> {
         line.and_then(|count| count.trim().parse().ok()).expect("INFO counts changes")
     };
     // Ask the shards themselves, because a gateway leaves out one that is slow to answer.
-    let shards = other.shards.iter_mut().map(|it| count(&it.run("INFO persistence")));
-    Ok((
-        count(&reference),
-        shards.reduce(|sum, next| sum + next).unwrap_or_else(|| count(&subject)),
-    ))
+    let sum = |shards: &mut [Client]| {
+        shards.iter_mut().map(|it| count(&it.run("INFO persistence"))).sum()
+    };
+    Ok(match &mut other.shards {
+        Some([reference, subject]) => (sum(reference), sum(subject)),
+        None => (count(&reference), count(&subject)),
+    })
 }
 
 /// The key of an `expired` event.

@@ -2,13 +2,15 @@
 //! These are the steps of `docs/operating/upgrading.md`.
 //!
 //! `REDPOLL_OLD_BIN` names that release's binary. `scripts/check --deep upgrade` builds 52ac145,
-//! e5a946c8 and 0.2.0, and runs the tests with each.
+//! e5a946c8, 0.2.0 and 0.3.0, and runs the tests with each.
 
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use support::{Client, Kind, TestSentinel, TestServer, binary, eventually, run_to_end, until};
+use support::{
+    Client, Kind, TestSentinel, TestServer, binary, eventually, old_binary, run_to_end, until,
+};
 
 use super::cluster::info;
 use super::load::{Replies, Router, Verifier};
@@ -22,15 +24,6 @@ const PERSISTENCE: [&str; 4] = [
     "--appendonly yes --appendfsync always",
     "--appendonly no",
 ];
-
-fn old_binary() -> Option<String> {
-    support::assert_second_tier("an earlier release");
-    let path = std::env::var("REDPOLL_OLD_BIN").ok();
-    if path.is_none() {
-        support::skip("needs an earlier release: scripts/check --deep upgrade");
-    }
-    path
-}
 
 fn configure(server: &mut TestServer, number: usize, more: &str) {
     let text = format!("{GUARANTEE} {} {more}", PERSISTENCE[number % PERSISTENCE.len()]);

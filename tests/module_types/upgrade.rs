@@ -1,6 +1,6 @@
 //! Nodes of a release without these types, as replicas and as targets of migrations.
 //!
-//! `REDPOLL_PREVIOUS_BIN` names that release's binary, which `scripts/check --deep upgrade` builds.
+//! `REDPOLL_OLD_BIN` names that release's binary, which `scripts/check --deep upgrade` builds.
 
 use support::shards::field;
 use support::{Client, TestCluster, TestServer, eventually};
@@ -50,7 +50,7 @@ fn primary_never_has_both_these_types_and_a_replica_that_lacks_them() {
 #[test]
 #[ignore = "needs an earlier release"]
 fn earlier_release_keeps_its_data_as_a_replica_and_gets_no_slot_with_these_types() {
-    let Some(program) = support::previous_binary() else { return };
+    let Some(program) = support::old_binary() else { return };
     let downgrade = |node: &mut TestServer| {
         node.stop();
         node.set_program(&program);

@@ -22,7 +22,7 @@ fn lines(text: &str, oracle: Oracle) -> impl Iterator<Item = &str> {
 }
 
 /// A reply with memory addresses masked, because they differ between any two servers.
-fn show(value: &Value) -> String {
+pub fn show(value: &Value) -> String {
     let text = value.to_string();
     let mut parts = text.split("0x");
     let mut shown = parts.next().unwrap_or_default().to_owned();
@@ -49,16 +49,15 @@ pub fn compare(start: Start, oracle: Oracle, commands: &[Vec<Vec<u8>>]) -> Vec<S
     for protocol in ["2", "3"] {
         // Random state and library settings persist, so each protocol gets new servers.
         let Some(pair) = start(oracle) else { return found };
-        let [_, endpoint] = pair.endpoints();
+        let endpoints = pair.endpoints();
         let mut filter = Filter::of(&pair, false);
-        let mut reference = pair.reference.client();
-        let mut subject = endpoint.client();
+        let [mut reference, mut subject] = endpoints.each_ref().map(|it| it.client());
         reference.call(&["HELLO", protocol]);
         subject.call(&["HELLO", protocol]);
         for args in commands.iter().filter(|args| filter.as_mut().is_none_or(|it| it.offers(args)))
         {
-            let ours = endpoint.call(&mut subject, args).expect("a reply");
-            let (theirs, ours) = (show(&reference.call(args)), show(&ours));
+            let ours = show(&endpoints[1].call(&mut subject, args).expect("a reply"));
+            let theirs = show(&endpoints[0].call(&mut reference, args).expect("a reply"));
             let is_corrected = oracle == Oracle::Previous && pair.known.covers_request(args);
             if !is_corrected && oracle.comparable(theirs.clone()) != oracle.comparable(ours.clone())
             {

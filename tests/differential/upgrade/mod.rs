@@ -4,6 +4,7 @@
 //! Replies must be equal, including error texts and number formats, except for their random and
 //! timed parts. `corrections.txt` lists the accepted differences; `known.txt` does not apply.
 
+mod gateways;
 mod listings;
 mod replies;
 

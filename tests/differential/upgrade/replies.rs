@@ -18,7 +18,7 @@ fn start_clusters(oracle: Oracle) -> Option<Pair> {
     Some(pair)
 }
 
-fn compare_generated(pair: &mut Pair, limits: Limits) -> u64 {
+pub fn compare_generated(pair: &mut Pair, limits: Limits) -> u64 {
     let (scripts, findings) = explore(pair, number_of("REDPOLL_DIFF_SEED").unwrap_or(1), limits);
     assert!(findings.is_empty(), "{}", report(&findings));
     scripts
