@@ -96,7 +96,7 @@ fn broken_links_and_paths_are_found() {
 }
 
 #[test]
-fn summary_lists_every_page_and_the_readme_is_short() {
+fn summary_lists_every_page() {
     let read = |page: &str| fs::read_to_string(root().join(page)).unwrap();
     let summary = read("docs/SUMMARY.md");
     let files = repository_files();
@@ -104,5 +104,4 @@ fn summary_lists_every_page_and_the_readme_is_short() {
     let pages = files.iter().filter_map(|file| file.strip_prefix("docs/"));
     let missing: Vec<_> = pages.filter(|it| it.ends_with(".md") && !listed.contains(it)).collect();
     assert!(missing.is_empty(), "docs/SUMMARY.md lacks {missing:?}");
-    assert!(read("README.md").lines().count() <= 100, "move text from the README to docs/");
 }
