@@ -159,3 +159,19 @@ fn memory_of_a_running_script_evicts_nothing() {
     assert_eq!(client.call(&["EVAL", script, "0"]).int(), 20_000_000);
     assert_eq!(evicted(client), 0);
 }
+
+#[test]
+fn the_backlog_is_reported_as_overhead() {
+    let server = start(&["--repl-backlog-size", "8mb", "--repl-diskless-sync-delay", "0"]);
+    assert!(server.client().run("PSYNC ? -1").text().starts_with("FULLRESYNC "));
+    let mut client = server.client();
+    for_keys(&mut client, &vec!["key".to_owned(); 9000], "SET", &[&[b'x'; 1000]]);
+    assert!(info_field(&mut client, "memory", "used_memory_overhead") > 7 * MIB);
+    let stats = client.run("MEMORY STATS");
+    for name in ["replication.backlog", "overhead.total"] {
+        assert!(stats.field(name).is_some_and(|it| it.int() as u64 > 7 * MIB), "{name}: {stats}");
+    }
+    eventually("one key is a small dataset", || {
+        info_field(&mut client, "memory", "used_memory_dataset") < 3 * MIB
+    });
+}

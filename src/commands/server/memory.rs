@@ -2,6 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
+use super::memory_parts::MemoryParts;
 use crate::commands::{Args, Command, Ctx, Reply, help};
 use crate::spec::{
     Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group, KeyFlags, KeySpec, Plan, Route,
@@ -79,21 +80,19 @@ pub const MEMORY_STATS: Command = Command::new(
 );
 
 fn memory_stats(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> CmdResult<Reply> {
-    let memory = cx.server.read_memory(cx.now);
-    let peak = cx.server.stats.peak_memory_bytes.load(Ordering::Relaxed).max(memory.allocated);
-    let clients = cx.server.clients.memory();
+    let parts = MemoryParts::read(cx.server, cx.now);
+    let dataset = parts.dataset();
+    let MemoryParts { resources: memory, peak, clients, backlog, overhead, .. } = parts;
     let keyspace = &cx.server.keyspace;
     let allocated = keyspace.database_numbers().filter(|&db| keyspace.is_allocated(db));
     let keys = allocated.map(|db| cx.db.size(db) as u64).sum::<u64>();
-    let overhead = memory.startup + clients;
-    let dataset = memory.allocated.saturating_sub(overhead);
     let net = memory.allocated.saturating_sub(memory.startup).max(1);
     let ratio = |part: u64, whole: u64| part as f64 / whole.max(1) as f64;
     let integers = [
         ("peak.allocated", peak),
         ("total.allocated", memory.allocated),
         ("startup.allocated", memory.startup),
-        ("replication.backlog", 0),
+        ("replication.backlog", backlog),
         ("clients.slaves", 0),
         ("clients.normal", clients),
         ("cluster.links", 0),

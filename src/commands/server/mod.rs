@@ -13,6 +13,7 @@ pub mod info;
 mod keyspace;
 mod latency;
 mod memory;
+mod memory_parts;
 mod misc;
 mod module;
 mod save;

@@ -46,7 +46,7 @@ pub(super) const HOT_KEYS: &[Field] = &[each(
 pub(super) const KEYSPACE: &[Field] = &[each(
     "db<n>",
     "The number of keys in a database, of those with a TTL (`expires`), and of hashes with \
-     expiring fields (`subexpiry`).",
+     expiring fields (`subexpiry`). `avg_ttl` is always 0.",
     keyspace,
 )
 .with_subfields(&[("avg_ttl", Rule::Mean(&["expires"]))])];

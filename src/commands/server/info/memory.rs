@@ -3,12 +3,10 @@
 use std::sync::atomic::Ordering;
 
 use super::field::{Field, Value, always, bytes, counter, gauge, text};
-use super::reading::Reading;
 use super::rule::Rule;
 use crate::config::kind::Choices;
 use crate::keyspace::compression::Totals;
 use crate::state::account::ACCOUNT;
-use crate::state::metrics::memory::Resources;
 
 pub(super) const FIELDS: &[Field] = &[
     bytes("used_memory", "Bytes allocated and in use.", |it| it.resources().allocated),
@@ -22,13 +20,19 @@ pub(super) const FIELDS: &[Field] = &[
         Value::Percent(percent(it.resources().allocated, it.memory().peak))
     })
     .on_gateway(Rule::Mean(&["used_memory_peak"])),
-    gauge("used_memory_overhead", "Bytes of `used_memory` that are not the dataset.", |it| {
-        it.memory().overhead().into()
-    }),
+    gauge(
+        "used_memory_overhead",
+        "`used_memory_startup`, plus clients, the replication log, scripts and the tables of an \
+         adaptive policy.",
+        |it| it.memory().overhead.into(),
+    ),
     gauge("used_memory_startup", "`used_memory` at startup.", |it| it.resources().startup.into()),
-    gauge("used_memory_dataset", "Bytes of `used_memory` that are the dataset.", |it| {
-        it.memory().dataset().into()
-    }),
+    gauge(
+        "used_memory_dataset",
+        "`used_memory` - `used_memory_overhead`. Besides the keys, it includes smaller items such \
+         as the cluster's state.",
+        |it| it.memory().dataset().into(),
+    ),
     text(
         "used_memory_dataset_perc",
         "The dataset's percentage of the memory allocated since startup.",
@@ -201,7 +205,7 @@ pub(super) const FIELDS: &[Field] = &[
         it.server.keyspace.adaptive().bytes().1.into()
     }),
     gauge("mem_replication_backlog", "Bytes of the replication backlog.", |it| {
-        it.memory().log.saturating_sub(it.memory().beyond_backlog).into()
+        it.memory().backlog.into()
     }),
     gauge(
         "mem_total_replication_buffers",
@@ -233,35 +237,4 @@ fn percent(part: u64, whole: u64) -> f64 {
 
 fn ratio(part: u64, whole: u64) -> Value {
     Value::Ratio(part as f64 / whole.max(1) as f64)
-}
-
-/// One sample of allocator and system memory, with its known components.
-pub(super) struct Memory {
-    pub resources: Resources,
-    peak: u64,
-    clients: u64,
-    /// The retained bytes of the replication log, if there is a backlog.
-    log: u64,
-    beyond_backlog: u64,
-}
-
-impl Memory {
-    pub(super) fn read(reading: &Reading<'_>) -> Memory {
-        let server = reading.server;
-        let resources = server.read_memory(reading.now);
-        let peak = server.stats.peak_memory_bytes.load(Ordering::Relaxed).max(resources.allocated);
-        let clients = server.clients.memory();
-        let has_backlog = server.backlog_state().kept_after.is_some();
-        let beyond_backlog = server.log.beyond_backlog();
-        let log = if has_backlog { server.log.end().saturating_sub(server.log.first()) } else { 0 };
-        Memory { resources, peak, clients, log, beyond_backlog }
-    }
-
-    fn overhead(&self) -> u64 {
-        self.resources.startup + self.clients
-    }
-
-    fn dataset(&self) -> u64 {
-        self.resources.allocated.saturating_sub(self.overhead())
-    }
 }

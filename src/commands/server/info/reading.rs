@@ -3,11 +3,11 @@
 use std::cell::OnceCell;
 
 use super::clients::Clients;
-use super::memory::Memory;
 use super::persistence::{Rewriting, Saving};
 use super::replication::ReplicationStatus;
 use crate::base::Millis;
 use crate::cluster::ClusterView;
+use crate::commands::server::memory_parts::MemoryParts;
 use crate::commands::{Ctx, Table};
 use crate::config::Settings;
 use crate::keyspace::HitRatios;
@@ -29,7 +29,7 @@ pub(super) struct Reading<'a> {
     /// A gateway's client has asked.
     pub is_for_gateway: bool,
     clients: OnceCell<Clients>,
-    memory: OnceCell<Memory>,
+    memory: OnceCell<MemoryParts>,
     hit_ratios: OnceCell<Option<HitRatios>>,
     saving: OnceCell<Saving>,
     rewriting: OnceCell<Rewriting>,
@@ -78,8 +78,8 @@ impl<'a> Reading<'a> {
         *self.hit_ratios.get_or_init(|| self.server.keyspace.adaptive().hit_ratios())
     }
 
-    pub(super) fn memory(&self) -> &Memory {
-        self.memory.get_or_init(|| Memory::read(self))
+    pub(super) fn memory(&self) -> &MemoryParts {
+        self.memory.get_or_init(|| MemoryParts::read(self.server, self.now))
     }
 
     /// The memory figures of the allocator and the operating system.

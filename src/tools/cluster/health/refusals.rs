@@ -77,8 +77,8 @@ pub(in crate::tools::cluster) fn is_full(why: &str) -> bool {
 }
 
 pub(super) const CLIENTS_REMEDY: &str = "raise maxclients, or close idle connections";
-const MEMORY_REMEDY: &str =
-    "raise maxmemory, delete keys, add a shard, or choose a maxmemory-policy that evicts them";
+const MEMORY_REMEDY: &str = "raise maxmemory, add a shard, or free memory: \
+    delete keys, choose a maxmemory-policy that evicts them, or lower repl-backlog-size";
 const DISK_REMEDY: &str = "check its disk and its log";
 
 /// The finding for an obstacle. Refused commands are errors. Delays, unconfirmed users and
