@@ -27,9 +27,9 @@ pub(super) struct Sample {
 /// The levels of resident memory at which a node with `maxmemory` reacts.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Watermarks {
-    /// Above this, the thread works with its full effort, whatever the thresholds are.
+    /// Above this, lower thresholds apply, and the thread's effort begins to rise.
     pub low: u64,
-    /// Above this, writers help.
+    /// Above this, the thread works with its full effort, and writers help.
     pub high: u64,
     /// The level that resident memory should not exceed.
     pub bound: u64,
@@ -109,7 +109,7 @@ impl Policy {
         if !settings.activedefrag || is_loading {
             return self.pass.take().map_or(Action::Wait, |_| Action::CancelPass);
         }
-        let effort = effort(sample, settings, is_pressed);
+        let effort = effort(sample, settings);
         if let Some(pass) = &mut self.pass {
             // The effort does not drop as the pass succeeds, so that it ends soon.
             let most = settings.active_defrag_cycle_max.max(settings.active_defrag_cycle_min);
@@ -148,18 +148,24 @@ fn threshold(sample: &Sample, settings: &Settings, is_pressed: bool) -> u64 {
     if is_pressed { configured.min((settings.maxmemory / 40).max(2 * MIB)) } else { configured }
 }
 
-/// The CPU share in percent, which grows linearly between the two thresholds.
-fn effort(sample: &Sample, settings: &Settings, is_pressed: bool) -> u32 {
+/// The CPU share in percent. It grows linearly with fragmentation between the two thresholds, and
+/// with resident memory between the first two watermarks. A full cache is often just above the
+/// first, where haste would only delay requests.
+fn effort(sample: &Sample, settings: &Settings) -> u32 {
     let least = settings.active_defrag_cycle_min;
     let most = settings.active_defrag_cycle_max.max(least);
-    let lower = u64::from(settings.active_defrag_threshold_lower);
-    let upper = u64::from(settings.active_defrag_threshold_upper);
+    let between = |value: u64, lower: u64, upper: u64| {
+        if value >= upper {
+            most
+        } else if value <= lower {
+            least
+        } else {
+            least + (u64::from(most - least) * (value - lower) / (upper - lower)) as u32
+        }
+    };
+    let lower = settings.active_defrag_threshold_lower.into();
+    let upper = settings.active_defrag_threshold_upper.into();
     let percent = sample.fragmented / (sample.used / 100).max(1);
-    if is_pressed || percent >= upper {
-        most
-    } else if percent <= lower {
-        least
-    } else {
-        least + (u64::from(most - least) * (percent - lower) / (upper - lower)) as u32
-    }
+    let marks = Watermarks::of(settings.maxmemory);
+    between(percent, lower, upper).max(between(sample.resident, marks.low, marks.high))
 }

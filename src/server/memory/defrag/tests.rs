@@ -111,3 +111,16 @@ fn writers_owe_more_as_resident_memory_nears_the_bound() {
         assert_eq!(Watermarks::of(unlimited).debt(u64::MAX, u64::MAX), 0);
     }
 }
+
+#[test]
+fn effort_rises_until_writers_must_help() {
+    let settings = Settings { maxmemory: 200 * MIB, ..Settings::default() };
+    let Watermarks { low, high, bound } = Watermarks::of(settings.maxmemory);
+    for (resident, effort) in [(low + 1, 5), (low.midpoint(high), 15), (high, 25), (bound, 25)] {
+        let sample = Sample { resident, ..sample(200 * MIB, 6 * MIB) };
+        let mut policy = Policy::default();
+        for action in [Action::StartPass, Action::Continue { effort }] {
+            assert_eq!(policy.next(Millis::ZERO, &sample, &settings, false), action);
+        }
+    }
+}
