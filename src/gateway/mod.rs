@@ -31,6 +31,7 @@ mod router;
 mod simulator;
 mod tracking;
 pub(crate) mod trunk;
+mod wait_limit;
 
 pub(crate) use layout::Layout;
 pub(crate) use outages::Outages;

@@ -137,6 +137,8 @@ fn no_client_is_left_in_silence_by_a_failover() {
     wait_for(&nodes[0], "blocked_clients", 6);
     fail_over(&nodes[1]);
     writer.check("XADD stream 5-1 f v => 5-1\nLPUSH queue job job job => 3\nWAIT 2 0 => 1");
+    // Only a new write ends that limit.
+    writer.check("WAIT 2 0 => 1\nGET k => w\nWAIT 2 0 => 1");
     writer.check("LPUSH abandoned x => 1\nLLEN abandoned => 1\nWAIT 2 0 => 2");
     for (clients, script) in [(poppers, "=> job"), (readers, "=> 5-1"), (watchers, "EXEC => null")]
     {

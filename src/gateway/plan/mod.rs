@@ -15,6 +15,7 @@ use super::link::Remote;
 use super::reply::{Answers, Reply};
 use super::round::{Kind, Payload, Round, Target, Traits};
 use super::tracking::{Mode, Options, Recipient};
+use super::wait_limit::WaitLimit;
 use super::{Context, Layout};
 use crate::base::number::parse_i64;
 use crate::base::{Millis, NodeId, Slot};
@@ -31,7 +32,7 @@ use crate::spec::{CmdError, CmdResult, Flags, Group, Merge, Route};
 pub(super) const OK: &[u8] = b"+OK\r\n";
 
 /// The state of a connection that the gateway keeps itself, instead of a node. RESET clears all of
-/// it except `closed_acks` and `id`.
+/// it except `wait_limit` and `id`.
 #[derive(Debug, Default)]
 pub(super) struct Modes {
     transaction: Option<Box<Transaction>>,
@@ -51,9 +52,7 @@ pub(super) struct Modes {
     /// The client has made a subscription that can match keyspace events. Cleared when it has no
     /// subscriptions left.
     pub wants_events: bool,
-    /// If links with writes have closed since the last WAIT, the number of replicas that are known
-    /// to have those writes.
-    pub closed_acks: Option<u32>,
+    pub wait_limit: WaitLimit,
 }
 
 /// The latest reply to CLIENT ID.
@@ -289,7 +288,12 @@ impl<'p> Planner<'p, '_> {
 
     fn wait(&mut self, call: &Call<'_>) -> Planned {
         let nodes = or((self.nodes_with)(|it| it.has_written), Target::Any);
-        self.fan_out(call, Kind::Wait, Reply::Wait { closed_acks: self.modes.closed_acks }, nodes)
+        self.fan_out(
+            call,
+            Kind::Wait,
+            Reply::Wait { closed_acks: self.modes.wait_limit.acks() },
+            nodes,
+        )
     }
 
     /// Plans a request for the primaries that answer soon, and for the home session.
@@ -326,7 +330,7 @@ impl<'p> Planner<'p, '_> {
 
 impl Modes {
     pub fn reset(&mut self) {
-        *self = Modes { closed_acks: self.closed_acks, id: self.id, ..Modes::default() };
+        *self = Modes { wait_limit: self.wait_limit, id: self.id, ..Modes::default() };
     }
 
     pub fn tracking_mode(&self) -> Mode {

@@ -163,7 +163,7 @@ impl<T: Default> Router<T> {
             (Target::Node(node), Some(Kind::Wait)) => {
                 let link = self.links.iter().find(|link| link.node == node);
                 let acks = link.and_then(|link| link.remote.acks_after_close());
-                self.round.limit_wait(least(acks, self.modes.closed_acks).unwrap_or(0));
+                self.round.limit_wait(least(acks, self.modes.wait_limit.acks()).unwrap_or(0));
                 self.round.parts[index].target = Target::Any;
             }
             // This node holds the client's subscriptions, so no other node can run the request.

@@ -9,7 +9,7 @@ use super::{Closure, HOME, Router};
 use crate::base::Millis;
 use crate::gateway::Layout;
 use crate::gateway::retry::{Cause, Refusal};
-use crate::gateway::round::{Kind, State, Target, least};
+use crate::gateway::round::{Kind, State, Target};
 
 /// The way in which a link has failed.
 #[derive(Debug)]
@@ -65,7 +65,7 @@ impl<T: Default> Router<T> {
     pub(super) fn drop_link(&mut self, at: usize, closure: Closure) {
         let remote = std::mem::take(&mut self.links[at].remote);
         self.modes.lose_watch(self.links[at].node);
-        self.modes.closed_acks = least(self.modes.closed_acks, remote.acks_after_close());
+        self.modes.wait_limit.note_closed_link(remote.acks_after_close());
         if remote.is_subscribed() || remote.tracks {
             self.close(closure);
         }

@@ -401,7 +401,7 @@ impl<T: Default> Router<T> {
         let client = &mut *cx.client;
         match round.kind {
             Some(Kind::Spread) => self.note_gap(cx.now),
-            Some(Kind::Wait) => self.modes.closed_acks = None,
+            Some(Kind::Wait) => self.modes.wait_limit.note_wait(),
             // The client has sent requests for another database without waiting for the error. None
             // of them may run in the current database.
             Some(Kind::Select(database))

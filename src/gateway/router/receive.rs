@@ -62,7 +62,10 @@ impl<T: Default> Router<T> {
         let link = &mut self.links[at];
         let part = &self.round.parts[index];
         link.answered = link.answered.max(Some(part.request));
-        link.remote.has_written |= part.traits.may_write;
+        if part.traits.may_write {
+            link.remote.has_written = true;
+            self.modes.wait_limit.note_write();
+        }
         if reply.starts_with(b"-NOACK") {
             link.remote.acks = Some(0);
         }
