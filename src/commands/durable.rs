@@ -70,7 +70,9 @@ impl Ctx<'_> {
         // Nothing may be appended to the replication log during a manual failover. The replicas'
         // periodic acknowledgements arrive soon anyway.
         let is_still = self.server.conditions.load().contains(Condition::MANUAL_FAILOVER);
-        if need.replicas + need.replica_disks > 0 && !is_still {
+        if need.replicas + need.replica_disks + usize::from(need.connected_replicas) > 0
+            && !is_still
+        {
             self.server.log.append_if_active(GETACK);
         }
         self.effects.durability_request = Some(DurabilityRequest { need, deadline, report });

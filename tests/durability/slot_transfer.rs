@@ -167,3 +167,38 @@ fn migration_to_a_shard_that_cannot_acknowledge_writes_fails() {
     assert_eq!(increment(std::slice::from_ref(source)).1, 2);
     eventually("the target has deleted the keys", || has_no_keys(&new[0]));
 }
+
+/// Migrates a slot to the second node, and runs `release` once that node waits for replicas.
+fn assert_migration_resumes(nodes: &[TestServer], release: impl FnOnce()) {
+    let mut source = nodes[0].client();
+    source.check("SET b 1 => +OK");
+    source
+        .check(&format!("CLUSTER MIGRATESLOTS SLOTSRANGE 3300 3300 NODE {} => +OK", nodes[1].id()));
+    eventually("the target waits at the end of the snapshot", || {
+        source.run("CLUSTER GETSLOTMIGRATIONS").to_string().contains("replicating")
+            && support::shards::field(&nodes[1], "blocked_clients") == "1"
+    });
+    release();
+    eventually("the target serves the key", || nodes[1].client().run("GET b").text() == "1");
+}
+
+#[test]
+fn migration_stops_waiting_for_a_replica_that_the_target_has_lost() {
+    let nodes = support::TestCluster::start(2).nodes;
+    support::expect_ok(&nodes[1], "CONFIG SET repl-diskless-sync-delay 0 repl-timeout 3600");
+    let mut replica = TestServer::start(&["--cluster-enabled", "yes"]);
+    support::formation::add_replica(&replica, &nodes[1]);
+    nodes[1].client().check("SET a 1 => +OK\nWAIT 1 0 => (integer) 1");
+    replica.pause();
+    assert_migration_resumes(&nodes, || replica.kill());
+}
+
+#[test]
+fn migration_stops_waiting_when_the_target_turns_the_guarantee_off() {
+    let nodes = support::TestCluster::start(2).nodes;
+    let patient = "cluster-slot-migration-write-pause-timeout 600000";
+    support::expect_ok(&nodes[1], &format!("CONFIG SET min-replicas-to-ack 1 {patient}"));
+    assert_migration_resumes(&nodes, || {
+        support::expect_ok(&nodes[1], "CONFIG SET min-replicas-to-ack 0");
+    });
+}

@@ -308,8 +308,9 @@ fn forward_control_message(cx: &mut Ctx<'_>, message: SourceMessage) -> CmdResul
             need.is_committed = need.replicas > 0;
             if !is_last {
                 // Let the replicas catch up now: the grant will wait for them while clients are
-                // paused.
-                need.replicas = need.replicas.max(cx.server.count_redpoll_replicas());
+                // paused. No timeout ends this wait, so it must not need a replica that is lost.
+                need.connected_replicas =
+                    cx.server.count_redpoll_replicas().try_into().unwrap_or(u16::MAX);
             }
         }
         SourceMessage::Granted => {

@@ -99,6 +99,13 @@ impl DurabilityWait {
             Outcome::Report(_) if need.on_disk && !settings.appendonly => {
                 return Next::Ends(End::Failed(AOF_DISABLED));
             }
+            // An import waits for the durability of a normal write.
+            Outcome::Report(Report::ControlRequest(_))
+                if need.is_committed && self.deadline.is_none() =>
+            {
+                need.replicas = need.replicas.min(settings.min_replicas_to_ack as usize);
+                need.is_committed = need.replicas > 0;
+            }
             Outcome::Report(_) => {}
             Outcome::Release(_) => {
                 need.on_disk &= settings.appendonly && settings.appendfsync == Fsync::Always;

@@ -33,6 +33,8 @@ pub struct Requirement {
     pub on_disk: bool,
     /// Applied by this many replicas.
     pub replicas: usize,
+    /// The same, but if fewer replicas are connected, all of those suffice.
+    pub connected_replicas: u16,
     /// On the disks of this many replicas.
     pub replica_disks: usize,
     /// Committed: on enough members of the shard that no failover can lose it.
@@ -177,6 +179,7 @@ impl Durability {
     /// Removes a disconnected replica's acknowledgements.
     pub fn forget_replica(&self, replica: u64) {
         self.replicas.lock().remove(&replica);
+        self.settle();
     }
 
     /// The replicas whose acknowledgements count.
@@ -224,6 +227,13 @@ impl Durability {
         if need.replicas > 0 || need.replica_disks > 0 {
             let (applied, on_disk) = self.replicas_at(need.position.offset);
             if applied < need.replicas || on_disk < need.replica_disks {
+                return false;
+            }
+        }
+        if need.connected_replicas > 0 {
+            let replicas = self.replicas.lock();
+            let applied = replicas.values().filter(|it| it.applied >= need.position.offset).count();
+            if applied < replicas.len().min(need.connected_replicas.into()) {
                 return false;
             }
         }
