@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use crate::base::Slot;
 use crate::cluster::ClusterView;
 use crate::commands::autopilot::write_problem;
+use crate::shard::Problem;
 use crate::state::Server;
 use crate::state::conditions::Condition;
 
@@ -65,7 +66,10 @@ pub(super) fn data_obstacle(server: &Server) -> Option<&'static str> {
         return Some("not in sync with the primary");
     }
     let shard = server.member().and_then(|member| member.report());
-    shard.filter(|shard| !shard.is_intact).map(|_| "recovering the shard's acknowledged writes")
+    // A replica that is no member acknowledges no writes, so it has none to recover.
+    shard
+        .filter(|shard| !shard.is_intact && shard.problem != Some(Problem::PriorityZero))
+        .map(|_| "recovering the shard's acknowledged writes")
 }
 
 /// Whether this primary cannot commit, and may have been replaced. In a cluster with one shard, the

@@ -93,6 +93,11 @@ fn members_under_a_sentinel_report_what_keeps_them_from_the_guarantee() {
     // The sentinel would otherwise read the primary's INFO only after ten seconds.
     assert_eq!(sentinel.client().run("SENTINEL RESET m").int(), 1);
     [&primary, &replica].into_iter().for_each(|node| wait_for(node, "shard_problem", "none"));
+    let late = TestServer::start(&directives);
+    eventually_ok(&late, "CONFIG SET min-replicas-to-ack 1 replica-priority 0");
+    eventually_ok(&late, &format!("REPLICAOF 127.0.0.1 {}", primary.port()));
+    wait_for(&late, "shard_problem", "priority-zero");
+    drop(late);
 
     // The promoted node of a shard of two has every acknowledged write, but can commit nothing.
     primary.kill();

@@ -131,7 +131,12 @@ impl Member {
         if let Some(problem) = self.write_problem() {
             return Some(problem);
         }
-        if environment.authority == FailoverAuthority::IgnoresVotes {
+        let is_no_member = self.upstream == Upstream::LinkedAsNonMember
+            && environment.has_primary
+            && !self.hard_state.requires_quorum;
+        if is_no_member {
+            Some(Problem::PriorityZero)
+        } else if environment.authority == FailoverAuthority::IgnoresVotes {
             Some(Problem::SentinelsUnsupported)
         } else if !environment.non_members.is_empty() {
             Some(Problem::NonMemberReplica(environment.non_members.clone()))
@@ -158,8 +163,6 @@ impl Member {
             Problem::Recovering // only its primary can tell it whether the guarantee is on
         } else if self.hard_state.requires_quorum || !is_linked {
             Problem::Starting(self.pending_replicas())
-        } else if self.upstream == Upstream::LinkedAsNonMember {
-            Problem::PriorityZero
         } else {
             Problem::UnprotectedPrimary
         }
@@ -236,7 +239,11 @@ impl Member {
         let missing: Vec<String> = missing.iter().map(|id| format!("{id} {}", why(id))).collect();
         let own = if self.is_intact { "" } else { ", has lost data itself" };
         let has = candidacy.votes.len();
-        let missing = missing.join(", ");
-        Some(format!("has {has} shard votes{own}; missing: {missing}"))
+        let missing = if missing.is_empty() {
+            String::new()
+        } else {
+            format!("; missing: {}", missing.join(", "))
+        };
+        Some(format!("has {has} shard votes{own}{missing}"))
     }
 }
