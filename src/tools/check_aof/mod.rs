@@ -176,7 +176,7 @@ impl Checker<'_> {
 
     fn reject_unknown_commands(&mut self) -> Result<(), Stop> {
         if self.has_unknown {
-            let advice = "Delete their keys at the source, and rewrite its AOF.";
+            let advice = "Rewrite the AOF at the source. If they remain, delete their keys first.";
             return Err(Stop::Invalid(format!(
                 "redpoll cannot load this AOF: it has unknown commands. {advice}"
             )));

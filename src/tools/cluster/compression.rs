@@ -122,7 +122,8 @@ pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError>
     let mut link = session.link(&session.entry(options.node.as_ref()))?;
     let keys = sample(&mut link, options.keys)?;
     if keys.is_empty() {
-        return Err(ToolError::Failed(format!("{} has no keys to sample", link.address())));
+        let hint = "on a cluster's replica, the user needs READONLY";
+        return Err(ToolError::Failed(format!("{} has no keys to sample; {hint}", link.address())));
     }
     if keys.iter().any(|key| matches!(key.value, Sampled::Unreadable { .. })) {
         show::notice(&show::warning(

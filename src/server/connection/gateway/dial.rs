@@ -158,6 +158,9 @@ pub(in crate::server::connection) async fn connect(
     node: &ViewNode,
     purpose: Purpose,
 ) -> io::Result<Dialled> {
+    if node.port == 0 && node.client_port(true) == 0 {
+        return Err(io::Error::other("the node has no known address"));
+    }
     let descriptor = Descriptor::take(server, purpose)?;
     let settings = server.settings();
     let is_tls = settings.tls_cluster || node.port == 0;
