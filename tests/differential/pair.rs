@@ -172,6 +172,9 @@ impl Pair {
             self.subject.kill();
             self.subject.restart();
         }
+        // The exchange of DUMP payloads needs DEBUG on the reference, which a gateway refuses.
+        let has_debug = self.cluster.as_ref().is_none_or(|it| it.reference_others.is_empty());
+        let mode = Mode { crosses: mode.crosses && has_debug, ..mode };
         let mut run = Run::begin(self, mode).map_err(|error| closed(0, "beginning", &error))?;
         for (index, step) in steps.iter().enumerate() {
             let found = run.compared(step).map_err(|error| closed(index, &step.show(), &error))?;

@@ -303,7 +303,10 @@ impl<'a> Run<'a> {
         if is_known(Part::Everything) || may_be_deletion {
             return self.changes().map(|_| None);
         }
-        if is_known(Part::EventOrder) {
+        // Two gateways also get requests that span shards, whose events have no common order.
+        let spans_shards =
+            self.main.shards.as_ref().is_some_and(|[reference, _]| reference.len() > 1);
+        if is_known(Part::EventOrder) || spans_shards {
             reported.0.sort();
             reported.1.sort();
         }
