@@ -175,8 +175,9 @@ fn assert_migration_resumes(nodes: &[TestServer], release: impl FnOnce()) {
     source
         .check(&format!("CLUSTER MIGRATESLOTS SLOTSRANGE 3300 3300 NODE {} => +OK", nodes[1].id()));
     eventually("the target waits at the end of the snapshot", || {
-        source.run("CLUSTER GETSLOTMIGRATIONS").to_string().contains("replicating")
-            && support::shards::field(&nodes[1], "blocked_clients") == "1"
+        let job = source.run("CLUSTER GETSLOTMIGRATIONS").items().remove(0);
+        job.field("state").is_some_and(|it| it.text() == "replicating")
+            && nodes[1].client().run("CLIENT LIST").text().contains(" flags=b ")
     });
     release();
     eventually("the target serves the key", || nodes[1].client().run("GET b").text() == "1");
