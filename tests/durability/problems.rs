@@ -121,3 +121,31 @@ fn members_under_a_sentinel_report_what_keeps_them_from_the_guarantee() {
     let reply = sentinel.client().run("SENTINEL CKQUORUM m").to_string();
     assert!(reply.contains("Not enough intact replicas"), "{reply}");
 }
+
+#[test]
+#[ignore = "slow"]
+fn replica_keeps_acknowledging_after_the_guarantee_has_ended() {
+    for has_replaced_members in [false, true] {
+        let mut nodes = support::shards::start(1, support::shards::SINGLE).nodes;
+        if has_replaced_members {
+            // With W = 2, no write quorum is left, so the primary starts a new generation.
+            nodes.iter().for_each(|node| eventually_ok(node, "CONFIG SET min-replicas-to-ack 2"));
+            wait_for(&nodes[0], "shard_acks_needed", "2");
+            let mut lost = nodes.remove(2);
+            let forget = format!("CLUSTER FORGET {}", lost.id());
+            lost.kill();
+            nodes.iter().for_each(|node| eventually_ok(node, &forget));
+            wait_for(&nodes[1], "shard_generation", "1");
+        }
+        nodes.iter().for_each(|node| eventually_ok(node, "CONFIG SET min-replicas-to-ack 0"));
+        nodes.iter().for_each(|node| wait_for(node, "shard_promise", ""));
+        let replicas = nodes.len() - 1;
+        let write = format!("SET k v => +OK\nWAIT {replicas} 60000 => (integer) {replicas}");
+        nodes[0].client().check(&write);
+
+        // The replicas still lack the setting when the primary turns it on again.
+        eventually_ok(&nodes[0], "CONFIG SET min-replicas-to-ack 1 min-replicas-ack-timeout 60000");
+        wait_for(&nodes[0], "shard_problem", "non-member-replica");
+        nodes[0].client().check(&write);
+    }
+}

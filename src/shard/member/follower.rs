@@ -43,6 +43,15 @@ impl Member {
         })
     }
 
+    /// Records a handshake without an identity. The primary names no term in it, so the term of
+    /// the previous link no longer applies. The replica would otherwise reject each new link.
+    pub fn connect_without_identity(&mut self) {
+        debug_assert!(!self.hard_state.requires_quorum, "a member always identifies itself");
+        if self.is_follower() {
+            self.state = State::Idle;
+        }
+    }
+
     /// Prepares to replicate from the primary that sent `reply`. The caller must then wait for
     /// [`Member::is_persisted`]. `primary` is the primary's node ID in a cluster. The ID proves
     /// that the primary has kept its hard state, because a cluster node that loses it gets a new

@@ -101,10 +101,16 @@ impl MemberHandle<'_> {
         self.lock(|member, log| member.on_handshake(now, identity, is_trusted, log.end()))
     }
 
-    /// See [`Member::handshake_identity`].
+    /// Begins a handshake with a primary. See [`Member::handshake_identity`].
     #[must_use]
     pub fn handshake_identity(self, is_wanted: bool) -> Option<Identity> {
-        self.lock(|member, _| member.handshake_identity(is_wanted))
+        self.lock(|member, _| {
+            let identity = member.handshake_identity(is_wanted);
+            if identity.is_none() {
+                member.connect_without_identity();
+            }
+            identity
+        })
     }
 
     /// Prepares to replicate from a primary. Returns whether the hard state is persisted already.

@@ -184,6 +184,9 @@ fn connect<D: Deployment>(world: &mut D, node: usize, primary: usize) -> Option<
     let delay = world.delay();
     let store = world.store(node);
     let identity = store.member.handshake_identity(store.wanted > 0);
+    if identity.is_none() {
+        store.member.connect_without_identity();
+    }
     let there = world.store(primary);
     let session = there.session;
     let end = there.end();
