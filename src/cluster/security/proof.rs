@@ -41,7 +41,8 @@ pub enum Purpose {
 #[must_use]
 pub fn random<const N: usize>() -> Option<[u8; N]> {
     let mut bytes = [0; N];
-    aws_lc_rs::rand::fill(&mut bytes).ok().map(|()| bytes)
+    // AWS-LC's generator would first gather entropy for 80 ms of CPU time, on the control thread.
+    getrandom::fill(&mut bytes).ok().map(|()| bytes)
 }
 
 /// The ID of the process with this run ID.
