@@ -168,19 +168,21 @@ fn migration_to_a_shard_that_cannot_acknowledge_writes_fails() {
     eventually("the target has deleted the keys", || has_no_keys(&new[0]));
 }
 
-/// Migrates a slot to the second node, and runs `release` once that node waits for replicas.
-fn assert_migration_resumes(nodes: &[TestServer], release: impl FnOnce()) {
-    let mut source = nodes[0].client();
-    source.check("SET b 1 => +OK");
-    source
-        .check(&format!("CLUSTER MIGRATESLOTS SLOTSRANGE 3300 3300 NODE {} => +OK", nodes[1].id()));
-    eventually("the target waits at the end of the snapshot", || {
-        let job = source.run("CLUSTER GETSLOTMIGRATIONS").items().remove(0);
-        job.field("state").is_some_and(|it| it.text() == "replicating")
-            && nodes[1].client().run("CLIENT LIST").text().contains(" flags=b ")
+fn wait_for_migration_state(source: &TestServer, state: &str) {
+    eventually(state, || {
+        let job = source.client().run("CLUSTER GETSLOTMIGRATIONS").items().remove(0);
+        job.field("state").is_some_and(|it| it.text() == state)
     });
-    release();
-    eventually("the target serves the key", || nodes[1].client().run("GET b").text() == "1");
+}
+
+/// Migrates the key `b` to the second node, up to that node's wait for its replicas.
+fn migrate_until_the_target_waits(nodes: &[TestServer]) {
+    let migrate = format!("CLUSTER MIGRATESLOTS SLOTSRANGE 3300 3300 NODE {}", nodes[1].id());
+    nodes[0].client().check(&format!("SET b 1 => +OK\n{migrate} => +OK"));
+    wait_for_migration_state(&nodes[0], "replicating");
+    eventually("the target waits", || {
+        nodes[1].client().run("CLIENT LIST").text().contains(" flags=b ")
+    });
 }
 
 #[test]
@@ -191,7 +193,10 @@ fn migration_stops_waiting_for_a_replica_that_the_target_has_lost() {
     support::formation::add_replica(&replica, &nodes[1]);
     nodes[1].client().check("SET a 1 => +OK\nWAIT 1 0 => (integer) 1");
     replica.pause();
-    assert_migration_resumes(&nodes, || replica.kill());
+    migrate_until_the_target_waits(&nodes);
+    replica.kill();
+    wait_for_migration_state(&nodes[0], "success");
+    nodes[1].client().check(r#"GET b => "1""#);
 }
 
 #[test]
@@ -199,7 +204,8 @@ fn migration_stops_waiting_when_the_target_turns_the_guarantee_off() {
     let nodes = support::TestCluster::start(2).nodes;
     let patient = "cluster-slot-migration-write-pause-timeout 600000";
     support::expect_ok(&nodes[1], &format!("CONFIG SET min-replicas-to-ack 1 {patient}"));
-    assert_migration_resumes(&nodes, || {
-        support::expect_ok(&nodes[1], "CONFIG SET min-replicas-to-ack 0");
-    });
+    migrate_until_the_target_waits(&nodes);
+    support::expect_ok(&nodes[1], "CONFIG SET min-replicas-to-ack 0");
+    wait_for_migration_state(&nodes[0], "failed");
+    nodes[0].client().check(r#"GET b => "1""#);
 }

@@ -135,7 +135,8 @@ impl Session {
         }
         wait.finish(end, durability, &mut self.out);
         if reports {
-            if wakeup == Some(Wakeup::Demoted) {
+            // An import gets no replies, so only the closed link tells its source of the failure.
+            if wakeup == Some(Wakeup::Demoted) || self.client.flags.contains(ClientFlags::IMPORTS) {
                 self.client.set(ClientFlags::CLOSE_AFTER_REPLY, true);
             }
             self.drop_unwanted_reply(mark);

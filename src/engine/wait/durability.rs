@@ -104,7 +104,11 @@ impl DurabilityWait {
                 if need.is_committed && self.deadline.is_none() =>
             {
                 need.replicas = need.replicas.min(settings.min_replicas_to_ack as usize);
-                need.is_committed = need.replicas > 0;
+                // It must not continue while the guarantee ends: the source would wait for a
+                // confirmation that the shard may be unable to commit.
+                if need.replicas == 0 {
+                    return Next::Ends(End::TimedOut);
+                }
             }
             Outcome::Report(_) => {}
             Outcome::Release(_) => {
