@@ -32,7 +32,9 @@ impl MemoryParts {
         let scripts = server.scripts.text_bytes() + server.functions.source_bytes();
         let (eviction, estimate) = server.keyspace.adaptive().bytes();
         let tables = (scripts + eviction + estimate) as u64;
-        let overhead = resources.startup + clients + backlog + unsent + tables;
+        // The clients' output may count a shared value many times.
+        let overhead =
+            resources.allocated.min(resources.startup + clients + backlog + unsent + tables);
         MemoryParts { resources, peak, clients, log, backlog, overhead }
     }
 

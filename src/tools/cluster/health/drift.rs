@@ -78,8 +78,8 @@ pub(in crate::tools::cluster) type Subject<'a> = (&'a Member, &'a Status);
 pub(in crate::tools::cluster) fn examine(nodes: &[Subject<'_>]) -> Vec<Finding> {
     let mut found = versions(nodes);
     settings(nodes, &mut found);
-    let remedy = "users are not replicated: run ACL SETUSER on every node, for example with `call`, \
-                  or under the autopilot once on a gateway";
+    let remedy = "users are not replicated: run ACL SETUSER on every node, for example with \
+                  `call`, or under the autopilot once on a gateway";
     definitions("user", "users", &probed(nodes, |status| &status.users), remedy, &mut found);
     // Replicas get their functions from their primaries.
     let primaries: Vec<Subject<'_>> =

@@ -169,10 +169,12 @@ pub(super) fn problem(driver: &ImportDriver<'_>, expects_writers: bool) -> Optio
         false => 0,
     };
     if let conflicts @ 1.. = count(Origin::Conflict) {
+        // The operator must settle each of them, and no later run can find them again.
+        let names: Vec<String> = copier.kept(Origin::Conflict).map(quoted).collect();
         return Some(format!(
             "{conflicts} keys were written both in the source and in the cluster, which keeps its \
              own values: {}; all other keys were imported",
-            listed(copier.kept(Origin::Conflict))
+            names.join(", ")
         ));
     }
     if !expects_writers && let changed @ 1.. = count(Origin::Changed) {
