@@ -143,9 +143,35 @@ fn replica_keeps_acknowledging_after_the_guarantee_has_ended() {
         let write = format!("SET k v => +OK\nWAIT {replicas} 60000 => (integer) {replicas}");
         nodes[0].client().check(&write);
 
-        // The replicas still lack the setting when the primary turns it on again.
+        // The replicas still lack the setting when the primary turns it on again. It lists those
+        // whose heartbeats have not shown that yet, and they then become members.
         eventually_ok(&nodes[0], "CONFIG SET min-replicas-to-ack 1 min-replicas-ack-timeout 60000");
-        wait_for(&nodes[0], "shard_problem", "non-member-replica");
+        eventually("the primary has applied the setting", || {
+            ["non-member-replica", "none"].contains(&info(&nodes[0], "shard_problem").as_str())
+        });
         nodes[0].client().check(&write);
     }
+}
+
+#[test]
+#[ignore = "slow"]
+fn replica_that_its_primary_lists_becomes_a_member_without_the_setting() {
+    let directives = ["--repl-diskless-sync-delay", "0", "--min-replicas-to-ack", "1"];
+    let nodes = [(); 2].map(|()| TestServer::start(&directives));
+    let [primary, replica] = &nodes;
+    eventually_ok(replica, &format!("REPLICAOF 127.0.0.1 {}", primary.port()));
+    wait_for(replica, "master_link_status", "up");
+    let monitor = format!("sentinel monitor m 127.0.0.1 {} 1\n", primary.port());
+    let _sentinel = TestSentinel::start(Kind::Redpoll, &monitor);
+    nodes.iter().for_each(|node| wait_for(node, "shard_problem", "none"));
+
+    // In this order, the replica keeps a link on which it has identified itself.
+    nodes.iter().rev().for_each(|node| eventually_ok(node, "CONFIG SET min-replicas-to-ack 0"));
+    nodes.iter().for_each(|node| wait_for(node, "shard_promise", ""));
+    let write = "SET k v => +OK\nWAIT 1 60000 => (integer) 1";
+    primary.client().check(write);
+
+    eventually_ok(primary, "CONFIG SET min-replicas-to-ack 1 min-replicas-ack-timeout 60000");
+    nodes.iter().for_each(|node| wait_for(node, "shard_promise", "kept"));
+    primary.client().check(write);
 }

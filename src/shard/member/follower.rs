@@ -31,11 +31,20 @@ pub enum PrimaryRejected {
 }
 
 impl Member {
-    /// What this replica sends to a primary in the handshake. `None` if the durability guarantee is
-    /// neither on nor configured (`is_wanted`).
+    /// Whether this replica is a member or is to become one. `is_wanted` says whether it has
+    /// `min-replicas-to-ack`.
+    ///
+    /// A member list overrides the setting. The primary may have chosen the list before it could
+    /// learn that the replica's setting is off, and its writes wait for the listed nodes.
+    fn takes_part(&self, is_wanted: bool) -> bool {
+        is_wanted || self.hard_state.requires_quorum || self.lists(self.me)
+    }
+
+    /// What this replica sends to a primary in the handshake, if it takes part in the guarantee.
+    /// `is_wanted` says whether it has `min-replicas-to-ack`.
     #[must_use]
     pub fn handshake_identity(&self, is_wanted: bool) -> Option<Identity> {
-        (is_wanted || self.hard_state.requires_quorum).then_some(Identity {
+        self.takes_part(is_wanted).then_some(Identity {
             id: self.me,
             voted_term: self.hard_state.voted_term,
             group: self.hard_state.group.current,
@@ -244,10 +253,10 @@ impl Member {
 
     fn may_acknowledge(&self) -> bool {
         let State::Follower { term, .. } = self.state else {
-            // When the primary turns the guarantee on, the replica must reconnect to learn its
-            // term. A replica without the setting would never learn it.
-            let is_off = self.entry.as_ref().is_none_or(|entry| entry.lists.is_off());
-            return !self.hard_state.requires_quorum && (is_off || self.environment.wanted == 0);
+            // When the primary turns the guarantee on, a replica that takes part must reconnect to
+            // learn the term.
+            let is_on = self.entry.as_ref().is_some_and(|entry| !entry.lists.is_off());
+            return !self.takes_part(is_on && self.environment.wanted > 0);
         };
         // Entries of a later term are acknowledged only on a link that was opened in that term.
         let is_of_term = self.entry.as_ref().is_none_or(|entry| entry.term <= term);
