@@ -101,15 +101,21 @@ class Storm:
                 raise ConnectionError(f"the reply to PING was {reply!r}")
 
     def finish(self, later_clients: int) -> None:
-        """Connects further clients as the listen queue drains, and waits for all replies."""
-        while self.waiting.get_map():
+        """Waits for all replies. A further client connects for each one that has its reply.
+
+        Connecting any sooner could overflow the listen queue, and `connect` would then block all
+        clients for a second.
+        """
+        waiting = self.waiting.get_map()
+        waiting_max = len(waiting)
+        while waiting:
             if not (events := self.waiting.select(STALL_SECONDS)):
-                raise TimeoutError(f"{len(self.waiting.get_map())} clients got no reply")
-            count = min(later_clients, len(events))
-            self.connect(count)
-            later_clients -= count
+                raise TimeoutError(f"{len(waiting)} clients got no reply")
             for key, _ in events:
                 self.advance(key.fileobj, key.data)
+                if later_clients and len(waiting) < waiting_max:
+                    self.connect(1)
+                    later_clients -= 1
 
 
 def measure_storm(run: Run, name: str, clients: int, has_tls: bool) -> tuple[list[float], float]:

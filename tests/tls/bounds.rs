@@ -80,6 +80,31 @@ fn stalled_handshakes_at_the_limit_give_way_to_a_client() {
 }
 
 #[test]
+#[ignore = "slow"]
+fn handshakes_keep_their_places_for_longer_after_a_slow_one_has_succeeded() {
+    let directives = ["--tls-handshake-timeout", "600000", "--tls-max-pending-handshakes", "2"];
+    let (server, port) = start_with_both_ports(&directives);
+    let wait_for_pending = |count| {
+        eventually("the count", || info(server.port(), "tls_handshakes_pending") == count);
+    };
+    let _oldest = stalled(port);
+    let mut slow = TcpStream::connect(("127.0.0.1", port)).expect("connected");
+    wait_for_pending("2");
+    // The slow peer stays silent while another client waits for the oldest one's place.
+    let accepted = Instant::now();
+    Client::connect(port).check("PING => +PONG");
+    let delay = accepted.elapsed();
+    tls::handshake(&mut slow, tls::client_config(rustls::ALL_VERSIONS)).expect("it has a place");
+    wait_for_pending("0");
+
+    let started = Instant::now();
+    let mut peers = [stalled(port), stalled(port)];
+    Client::connect(port).check("PING => +PONG");
+    assert!(started.elapsed() >= delay + Duration::from_secs(2), "{:?}", started.elapsed());
+    assert!(peers[0].is_closed_after_draining());
+}
+
+#[test]
 fn malformed_handshakes_are_rejected() {
     let (server, port) = start_with_both_ports(&[]);
     let mut rng = fastrand::Rng::with_seed(1);

@@ -93,7 +93,7 @@ macro_rules! tls {
             /// The most unfinished TLS handshakes per listening socket.
             ///
             /// If all of them stall, a new connection waits until the oldest is two seconds old,
-            /// and longer if other connections are waiting. On the bus port, this wait can exceed a
+            /// or longer if others wait or have been slow. On the bus port, this wait can exceed a
             /// short `cluster-node-timeout`.
             tls_max_pending_handshakes: u32 = 1024, Int(1..=1_000_000), AtRuntime + OURS;
         } }

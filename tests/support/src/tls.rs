@@ -139,7 +139,10 @@ pub fn client_config(versions: &[&'static SupportedProtocolVersion]) -> Arc<Clie
     Arc::new(builder.with_client_auth_cert(vec![certificate("node.crt")], key).expect("a pair"))
 }
 
-pub(crate) fn handshake(
+///
+/// # Errors
+/// If the handshake fails.
+pub fn handshake(
     socket: &mut TcpStream,
     config: Arc<ClientConfig>,
 ) -> io::Result<ClientConnection> {

@@ -2,7 +2,11 @@
 //!
 //! A listening socket has at most `tls-max-pending-handshakes` in progress. Further connections
 //! wait in the kernel's backlog. So that silent peers cannot hold all places until their timeout, a
-//! waiting connection replaces the oldest handshake once that has run for [`GRACE`].
+//! waiting connection replaces the oldest handshake once that has stalled.
+//!
+//! A handshake has stalled if it has run for [`GRACE`] longer than the latest successful one. In a
+//! connection storm all handshakes are slow, and a fixed time would close those that are nearest
+//! to completion.
 
 mod rejections;
 mod threads;
@@ -29,7 +33,7 @@ use crate::config::Settings;
 use crate::server::accept::descriptors::may_keep;
 use crate::state::metrics::handshakes::{HANDSHAKES, InProgress};
 
-/// The time for which a handshake keeps its place although other connections wait.
+/// The shortest time for which a handshake keeps its place although other connections wait.
 const GRACE: Duration = Duration::from_secs(2);
 /// Maximum pending handshakes on the HTTP port while only the reserved descriptors are free.
 const PENDING_RESERVED: usize = 2;
@@ -80,6 +84,8 @@ pub(in crate::server) struct Handshakes {
     pending: BTreeMap<u64, Pending>,
     next_serial: u64,
     pending_max: usize,
+    /// How long the latest successful handshake took.
+    latest_duration: Duration,
 }
 
 struct Pending {
@@ -91,9 +97,15 @@ struct Pending {
 
 impl Handshakes {
     pub(in crate::server) fn new(listening: Listening, port: Port) -> Handshakes {
-        let tasks = JoinSet::new();
-        let pending = BTreeMap::new();
-        Handshakes { listening, port, tasks, pending, next_serial: 0, pending_max: usize::MAX }
+        Handshakes {
+            listening,
+            port,
+            tasks: JoinSet::new(),
+            pending: BTreeMap::new(),
+            next_serial: 0,
+            pending_max: usize::MAX,
+            latest_duration: Duration::ZERO,
+        }
     }
 
     /// Waits for a connection that is ready for use, and returns it with the peer's address.
@@ -120,7 +132,7 @@ impl Handshakes {
         loop {
             let oldest = self.pending.values().next();
             let full = oldest.filter(|_| self.pending.len() >= self.pending_max);
-            let free_at = full.map(|oldest| oldest.started + GRACE);
+            let free_at = full.map(|oldest| oldest.started + self.latest_duration + GRACE);
             let listening = &self.listening;
             let next = async move {
                 if let Some(at) = free_at {
@@ -133,6 +145,7 @@ impl Handshakes {
                 Some(ended) = self.tasks.join_next() => {
                     let Ok((serial, socket)) = ended else { continue };
                     if let (Some(pending), Some(socket)) = (self.pending.remove(&serial), socket) {
+                        self.latest_duration = pending.started.elapsed();
                         return Ok((socket, pending.peer));
                     }
                 }
