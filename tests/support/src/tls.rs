@@ -139,6 +139,7 @@ pub fn client_config(versions: &[&'static SupportedProtocolVersion]) -> Arc<Clie
     Arc::new(builder.with_client_auth_cert(vec![certificate("node.crt")], key).expect("a pair"))
 }
 
+/// Performs the handshake of a client on a connected socket.
 ///
 /// # Errors
 /// If the handshake fails.
