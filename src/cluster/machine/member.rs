@@ -131,10 +131,10 @@ impl Machine {
     }
 
     /// The member's periodic input, or `None` if the durability guarantee is not in use. `wanted`
-    /// is `min-replicas-to-ack`.
+    /// is `min-replicas-to-ack`, and `is_persisted` is [`shard::Member::is_persisted`].
     #[must_use]
-    pub fn member_tick(&self, wanted: usize) -> Option<shard::Input> {
-        self.bridge.member_tick(&self.cx, &self.log, wanted)
+    pub fn member_tick(&self, wanted: usize, is_persisted: bool) -> Option<shard::Input> {
+        self.bridge.member_tick(&self.cx, &self.log, wanted, is_persisted)
     }
 
     /// The member's latest hard state. At startup, this is the one loaded from `nodes.conf`.

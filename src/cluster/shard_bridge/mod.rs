@@ -51,13 +51,20 @@ impl Bridge {
     }
 
     /// The member's periodic input, or `None` if the durability guarantee is not in use. `wanted`
-    /// is `min-replicas-to-ack`.
-    pub fn member_tick(&self, cx: &Context, log: &ByLog, wanted: usize) -> Option<shard::Input> {
+    /// is `min-replicas-to-ack`. `is_persisted` is [`shard::Member::is_persisted`]: a handshake can
+    /// change the hard state, and only a tick submits it.
+    pub fn member_tick(
+        &self,
+        cx: &Context,
+        log: &ByLog,
+        wanted: usize,
+        is_persisted: bool,
+    ) -> Option<shard::Input> {
         // Keep ticking after the guarantee is turned off, until the member has cleared its report.
         let is_in_use = cx.shard_hard_state().requires_quorum
             || cx.member().report.is_some()
             || !cx.is_guarantee_off();
-        (wanted > 0 || is_in_use || self.pending_move.is_some())
+        (wanted > 0 || is_in_use || !is_persisted || self.pending_move.is_some())
             .then(|| shard::Input::Tick(self.environment(cx, log, wanted)))
     }
 
@@ -66,7 +73,7 @@ impl Bridge {
     pub fn tick_member_now(&self, cx: &mut Context, log: &ByLog) {
         await_member_tick(cx);
         let wanted = cx.settings.replicas_to_ack as usize;
-        if let Some(tick) = self.member_tick(cx, log, wanted) {
+        if let Some(tick) = self.member_tick(cx, log, wanted, true) {
             cx.send_to_member(tick);
         }
     }

@@ -18,7 +18,8 @@ impl Bus {
     pub(in crate::server) fn tick_member(&mut self) {
         let Some(server) = &self.server else { return };
         let wanted = server.settings.load().min_replicas_to_ack as usize;
-        if let Some(tick) = self.machine.member_tick(wanted) {
+        let is_persisted = server.member().is_none_or(|member| member.is_persisted());
+        if let Some(tick) = self.machine.member_tick(wanted, is_persisted) {
             self.for_member.push_back(tick);
             self.perform();
         }

@@ -160,6 +160,12 @@ impl MemberHandle<'_> {
         self.lock(|member, _| member.final_hard_state())
     }
 
+    /// See [`Member::is_persisted`].
+    #[must_use]
+    pub fn is_persisted(self) -> bool {
+        self.shard.member.lock().is_persisted()
+    }
+
     /// Makes the tasks in [`MemberHandle::wait_until_persisted`] check again.
     pub fn notify_persisted(self) {
         self.shard.persisted.notify_waiters();
@@ -169,7 +175,7 @@ impl MemberHandle<'_> {
     pub async fn wait_until_persisted(self) {
         loop {
             let persisted = self.shard.persisted.notified();
-            if self.shard.member.lock().is_persisted() {
+            if self.is_persisted() {
                 return;
             }
             persisted.await;

@@ -63,7 +63,7 @@ fn replica_of_a_failed_former_primary_is_electable_and_that_of_a_live_one_is_not
         for node in ['a', 'b', 'e'] {
             machine.cx.table.edit(id(node)).shard = Some(shard);
         }
-        let tick = machine.bridge.member_tick(&machine.cx, &machine.log, 1);
+        let tick = machine.bridge.member_tick(&machine.cx, &machine.log, 1, true);
         let Some(crate::shard::Input::Tick(environment)) = tick else { panic!("a tick") };
         assert_eq!(environment.electable.contains(&id('e')), has_failed);
     }
@@ -84,4 +84,11 @@ fn replaced_primary_ignores_that_a_member_has_left_for_its_successor() {
         let gone = ShardMessage { group: Some(group), kind };
         assert_eq!(admits(cx, member.expect("known"), &gone), is_admitted);
     }
+}
+
+#[test]
+fn member_without_the_setting_ticks_only_while_it_has_hard_state_to_save() {
+    let fixture = Fixture::with(NODES, Settings::default());
+    assert!(fixture.machine.member_tick(0, false).is_some());
+    assert!(fixture.machine.member_tick(0, true).is_none());
 }

@@ -141,7 +141,10 @@ impl Deployment for World {
 
     fn tick_member(&mut self, node: usize) {
         let Some(machine) = &self.nodes[node].machine else { return };
-        let Some(tick) = machine.member_tick(self.stored(node).wanted) else { return };
+        let store = self.stored(node);
+        let Some(tick) = machine.member_tick(store.wanted, store.member.is_persisted()) else {
+            return;
+        };
         self.nodes[node].for_member.push_back(tick);
         self.step_member(node);
     }
