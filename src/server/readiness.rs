@@ -5,7 +5,6 @@ use std::sync::atomic::Ordering;
 use crate::base::Slot;
 use crate::cluster::ClusterView;
 use crate::commands::autopilot::write_problem;
-use crate::shard::Problem;
 use crate::state::Server;
 use crate::state::conditions::Condition;
 
@@ -65,11 +64,11 @@ pub(super) fn data_obstacle(server: &Server) -> Option<&'static str> {
     if !is_linked {
         return Some("not in sync with the primary");
     }
-    let shard = server.member().and_then(|member| member.report());
-    // A replica that is no member acknowledges no writes, so it has none to recover.
-    shard
-        .filter(|shard| !shard.is_intact && shard.problem != Some(Problem::PriorityZero))
-        .map(|_| "recovering the shard's acknowledged writes")
+    // A replica that is no member has no writes to recover. In a cluster it still waits to become
+    // one, so that a rolling update does not overtake the start of the guarantee.
+    let member = server.member().filter(|it| has_primary || it.requires_quorum())?;
+    let shard = member.report()?;
+    (!shard.is_intact).then_some("recovering the shard's acknowledged writes")
 }
 
 /// Whether this primary cannot commit, and may have been replaced. In a cluster with one shard, the

@@ -100,3 +100,18 @@ fn node_that_waits_to_shut_down_is_not_ready() {
     primary.kill();
     replica.kill();
 }
+
+#[test]
+fn standalone_replica_is_ready_although_its_primary_has_not_started_the_guarantee() {
+    for acks in ["0", "1"] {
+        let primary =
+            TestServer::start(&["--repl-diskless-sync-delay", "0", "--min-replicas-to-ack", acks]);
+        let primary_port = primary.port().to_string();
+        let (replica, port) =
+            start(&["--min-replicas-to-ack", "1", "--replicaof", "127.0.0.1", &primary_port]);
+        eventually("it reports the guarantee", || {
+            support::shards::field(&replica, "shard_whole") == "0"
+        });
+        await_readiness(port, 200, "ready");
+    }
+}
