@@ -76,6 +76,8 @@ class Storm:
         self.context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         self.context.check_hostname = False
         self.context.verify_mode = ssl.CERT_NONE
+        # Some builds of Python offer P-384 first, which takes the clients several times as long.
+        self.context.set_ecdh_curve("X25519")
 
     def connect(self, count: int) -> None:
         for _ in range(count):
@@ -192,9 +194,9 @@ def render(data: Any) -> list[str]:
             In the other rows, {data["clients"]:,} clients connect and send a PING. So that they
             arrive at once, the server is paused while they fill its listen queue, whose size is the
             kernel's `somaxconn`. Latency counts from the end of the pause until the last PONG. TLS
-            handshakes are full ones, with P-256 and without client certificates; the clients' one
-            core can limit their rate. A server has n/a if it dropped a client, or answered none
-            for {STALL_SECONDS} seconds."""),
+            handshakes are full ones, with X25519, a P-256 server certificate and no client
+            certificates; the clients' one core can limit their rate. A server has n/a if it dropped
+            a client, or answered none for {STALL_SECONDS} seconds."""),
     ]
 
 
