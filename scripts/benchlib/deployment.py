@@ -192,7 +192,7 @@ def render(data: Any) -> list[str]:
         for name, it in memory.items()
     }
     lines += tables.comparison("deployment", capacity, has_ratio=False)
-    return lines + tables.paragraph(f"""
+    lines += tables.paragraph(f"""
         CPU time and the growth of resident memory are sums over all processes, replicas and proxy
         included. All servers share one core, so each has one worker. Every cache is full, at
         {data["megabytes"]} MB per node. On another core, {CLIENTS} clients send {LOADS[1][0]:,}
@@ -201,6 +201,12 @@ def render(data: Any) -> list[str]:
         key. The p99 is without pipelines. The values are generated JSON records of
         {data["value_bytes"]:.0f} bytes on average; the gain of
         [compression](operating/compression.md) depends on the data.""")
+    set_micros = data["rows"]["CPU per SET, pipeline 1, µs"]
+    busy = {name: statistics.median(it) * LOADS[1][0] / 1e6 for name, it in set_micros.items()}
+    return lines + tables.paragraph(f"""
+        The p99 includes waiting for the shared core. Unpipelined SETs keep that core
+        {busy[OURS]:.0%} busy with redpoll, and {busy[data["valkey"]]:.0%} with the Valkey cluster.
+        The column *{DIRECT}* shows the same nodes without the gateway's cost.""")
 
 
 def headline(data: Any) -> str:

@@ -194,8 +194,8 @@ def method(records: dict[str, Any]) -> list[str]:
     lines += tables.paragraph(f"""
         A ratio is *a tie* if it is within {tables.TOLERANCE:.0%} of 1, or if each side won a round;
         one round in eight may be an outlier. Where a ratio differs by more than
-        {tables.TOLERANCE:.0%} from the quotient of its row's medians, the row also shows the range of
-        the rounds' ratios.""")
+        {tables.TOLERANCE:.0%} from the quotient of its row's medians, or is a tie only because the
+        rounds disagree, the row also shows the range of the rounds' ratios.""")
     if origin["scale"] != 1 or rounds < MIN_ROUNDS:
         lines += [f"**Trial run** at scale {origin['scale']}: do not rely on these figures.", ""]
     return lines

@@ -44,13 +44,17 @@ def tie_count(rows: Iterable[Rounds]) -> int:
 def ratio_text(ours: list[float], theirs: list[float]) -> str:
     """A ratio as every table prints it: in bold, or else marked as a tie.
 
-    The rounds' range follows if dividing the printed medians gives another result.
+    The rounds' range follows if dividing the printed medians gives another result, or if only
+    that range makes the ratio a tie.
     """
     found = round_ratios(ours, theirs)
     middle = statistics.median(found)
     one, other = (float(number(statistics.median(it)).replace(",", "")) for it in (ours, theirs))
-    text = f"{middle:.2f}, a tie" if is_tie(ours, theirs) else f"**{middle:.2f}**"
-    if len(found) > 1 and abs(one - middle * other) > TOLERANCE * one:
+    is_tied = is_tie(ours, theirs)
+    text = f"{middle:.2f}, a tie" if is_tied else f"**{middle:.2f}**"
+    differs_from_row = abs(one - middle * other) > TOLERANCE * one
+    is_tied_by_spread = is_tied and abs(middle - 1) > TOLERANCE
+    if len(found) > 1 and (differs_from_row or is_tied_by_spread):
         text += f" (rounds: {found[0]:.2f} to {found[-1]:.2f})"
     return text
 

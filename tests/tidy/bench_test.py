@@ -116,7 +116,7 @@ class Page(unittest.TestCase):
 
     def test_ratio_within_the_noise_is_a_tie(self) -> None:
         self.assertEqual(tables.ratio_text([101], [100]), "1.01, a tie")
-        self.assertEqual(tables.ratio_text([9] + [12] * 4, [10] * 5), "1.20, a tie")
+        self.assertEqual(tables.ratio_text([9] + [12] * 4, [10] * 5), "1.20, a tie (rounds: 0.90 to 1.20)")
         self.assertEqual(tables.ratio_text([9] + [12] * 8, [10] * 9), "**1.20**")
         self.assertEqual(tables.span([{"redpoll": [101], "A": [100]}]), "1.01 (a tie)")
 
