@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use support::{Client, TestServer, encode, eventually, run_to_end};
+use support::{Client, TestServer, encode, eventually, preload, run_to_end};
 
 use crate::persistence::aof_dataset::info;
 
@@ -79,6 +79,41 @@ fn shutdown_completes_the_first_base() {
             assert_eq!(keys_after_restart(&mut server), KEYS + 1, "{how} after {preceding}");
         });
     }
+}
+
+/// Blocks every fsync while the server's directory has the file `stall`, and creates `stalled`.
+const STALLING_DISK: &str = r#"
+#include <fcntl.h>
+#include <sys/syscall.h>
+#include <unistd.h>
+int fsync(int file) {
+    while (access("stall", F_OK) == 0) {
+        close(creat("stalled", 0600));
+        usleep(1000);
+    }
+    return syscall(SYS_fsync, file);
+}
+int fdatasync(int file) { return fsync(file); }
+"#;
+
+#[test]
+fn shutdown_waits_for_a_new_aof_while_the_old_one_is_being_closed() {
+    let library = tempfile::tempdir().expect("a directory");
+    let wrapper = ["env", &preload(library.path(), STALLING_DISK)];
+    let directives = ["--appendonly", "yes", "--appendfsync", "no"];
+    let mut server = TestServer::start_under(&wrapper, &directives);
+    let mut client = server.client();
+    run_all(&mut client, &["SET before 1"]);
+    let stall = server.directory().join("stall");
+    fs::write(&stall, "").expect("writable");
+    eventually("the write is in the file", || info(&mut client, "aof_buffer_length") == "0");
+    run_all(&mut client, &["CONFIG SET appendonly no"]);
+    eventually("the last fsync has begun", || server.directory().join("stalled").exists());
+    run_all(&mut client, &["SET between 1", "CONFIG SET appendonly yes", "SET after 1"]);
+    server.signal("TERM");
+    eventually("the shutdown waits", || server.log().contains("waiting for the append-only file"));
+    fs::remove_file(stall).expect("removable");
+    assert_eq!(keys_after_restart(&mut server), 3);
 }
 
 #[test]

@@ -141,6 +141,7 @@ pub(super) fn run(
 /// replicas are killed before its slots are released, so none can read them.
 #[cold]
 fn abandon_batch(cx: &mut Ctx<'_>) {
+    cx.server.scripts.record_partial_writes();
     cx.effects.journal = Journal::default();
     cx.observers.remove(Observers::LOGGED);
     let mut clients = cx.server.clients.all();

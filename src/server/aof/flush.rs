@@ -79,7 +79,12 @@ impl Writer {
         self.server.aof.set_flush(Flush::Requested);
         while !self.is_complete() && self.server.aof.flush() == Flush::Requested {
             self.handle_events();
+            let may_begin = !self.is_backing_off();
             self.apply_settings();
+            // The other threads have stopped, so whatever prevents the base is permanent.
+            if may_begin && self.open.is_none() {
+                return;
+            }
             std::thread::sleep(POLL_EVERY);
         }
     }

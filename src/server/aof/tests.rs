@@ -99,3 +99,60 @@ fn a_first_base_is_on_the_disk_before_it_has_its_name() {
     assert_eq!(manifests(files.path()), [["appendonly.aof.1.base.rdb"]]);
     assert_eq!(placed[0].content, snapshots[0].content);
 }
+
+/// A node whose AOF thread the test drives by itself.
+fn node_with_writer(directory: &Path) -> (Local, Writer) {
+    let local = Local::with_settings(settings(directory));
+    let files = AofDir::of(&local.server.settings.load()).expect("a working directory");
+    let writer = Writer::new(Arc::clone(&local.server), files).expect("a thread");
+    (local, writer)
+}
+
+/// Ends the AOF as the exiting process does, and returns whether it is complete.
+fn exit(mut writer: Writer) -> bool {
+    writer.server.scripts.kill_all();
+    let thread = std::thread::spawn(move || writer.finish());
+    eventually("the AOF thread ends", || thread.is_finished());
+    thread.join().expect("no panic").is_ok()
+}
+
+fn restart(directory: &Path) -> Local {
+    let (local, mut writer) = node_with_writer(directory);
+    begin(&local.server, &mut writer, &AtomicBool::new(false)).expect("the AOF loads");
+    local
+}
+
+#[test]
+fn exit_writes_a_first_base_that_has_not_begun() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let (mut local, writer) = node_with_writer(directory.path());
+    local.check("SET key value => +OK");
+    assert!(exit(writer));
+    restart(directory.path()).check("EXISTS key => :1");
+}
+
+#[test]
+fn exit_fails_rather_than_save_the_writes_of_a_killed_script() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let (mut local, writer) = node_with_writer(directory.path());
+    local.check("SET half 1 => +OK");
+    local.server.scripts.record_partial_writes();
+    assert!(!exit(writer));
+    restart(directory.path()).check("EXISTS half => :0");
+}
+
+#[test]
+fn open_aof_gets_the_writes_while_appendonly_is_briefly_off() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let (mut local, mut writer) = node_with_writer(directory.path());
+    let server = Arc::clone(&local.server);
+    begin(&server, &mut writer, &AtomicBool::new(false)).expect("an empty AOF");
+    let enabled = server.settings();
+    server.apply_settings(Arc::new(Settings { appendonly: false, ..Settings::clone(&enabled) }));
+    // The replication thread does this, for example when a replica leaves.
+    server.log_if_wanted();
+    local.check("SET key value => +OK");
+    server.apply_settings(enabled);
+    assert!(exit(writer));
+    restart(directory.path()).check("EXISTS key => :1");
+}

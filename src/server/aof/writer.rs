@@ -355,6 +355,10 @@ impl Writer {
     pub(super) fn close(&mut self) -> bool {
         let server = Arc::clone(&self.server);
         let alone = server.keyspace.keyspace_lock().exclusive();
+        if !server.settings.load().appendonly {
+            // The file lacks all later writes, so a shutdown must not rely on it during the fsync.
+            server.aof.set_phase(Phase::Off);
+        }
         server.log_if_wanted();
         let end = server.stamped_end();
         drop(alone);

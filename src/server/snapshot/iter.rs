@@ -77,7 +77,7 @@ pub(in crate::server) struct Dataset {
 }
 
 /// Starts a snapshot. Returns `None` if another is running, the dataset is only partly loaded, or
-/// the process is exiting, because a script killed by the exit may have left partial writes.
+/// the exit has killed a script, which may have left partial writes.
 pub(in crate::server) fn begin(
     server: &Arc<Server>,
     guard: &KeyspaceGuard<'_>,
@@ -92,7 +92,7 @@ pub(in crate::server) fn begin_loaded(
     guard: &KeyspaceGuard<'_>,
     wanted: &SnapshotOptions,
 ) -> Option<Dataset> {
-    if server.scripts.are_ending() {
+    if server.scripts.has_partial_writes() {
         return None;
     }
     let settings = server.settings();

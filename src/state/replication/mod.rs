@@ -26,6 +26,7 @@ use crate::replication::old_replicas::OldReplicas;
 use crate::replication::origin::StreamOrigin;
 use crate::replication::shortage::OwnFiles;
 use crate::replication::{BacklogState, Phase, Replica, Role};
+use crate::state::persistence::aof;
 
 /// The replication role, shared by all threads.
 #[derive(Debug)]
@@ -83,7 +84,8 @@ impl Server {
     /// exclusive lock, so that the change applies to whole batches.
     pub fn log_if_wanted(&self) {
         let settings = self.settings.load();
-        let has_file = settings.appendonly;
+        // An open AOF needs every write: `appendonly` may be on again before its thread closes it.
+        let has_file = settings.appendonly || self.aof.phase() != aof::Phase::Off;
         let is_awaited = settings.min_replicas_to_ack > 0;
         let is_wanted = is_awaited || self.exports.load(Ordering::Acquire) > 0;
         let logging = self.replication.lock().logging(has_file, is_wanted);

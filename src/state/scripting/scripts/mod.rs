@@ -65,6 +65,7 @@ pub struct Scripts {
     flushes: AtomicU64,
     /// The process is exiting, so all scripts are killed.
     is_ending: AtomicBool,
+    has_partial_writes: AtomicBool,
 }
 
 impl std::fmt::Debug for Scripts {
@@ -103,6 +104,7 @@ impl Scripts {
             pool: Arc::default(),
             flushes: AtomicU64::new(0),
             is_ending: AtomicBool::new(false),
+            has_partial_writes: AtomicBool::new(false),
         }
     }
 
@@ -319,6 +321,18 @@ impl Scripts {
     #[must_use]
     pub fn are_ending(&self) -> bool {
         self.is_ending.load(Ordering::Relaxed)
+    }
+
+    /// Records that the exit has killed a script. The caller still holds its keyspace lock.
+    pub fn record_partial_writes(&self) {
+        self.has_partial_writes.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether the dataset may hold some writes of a killed script, and so must not be saved. Call
+    /// it under the exclusive lock.
+    #[must_use]
+    pub fn has_partial_writes(&self) -> bool {
+        self.has_partial_writes.load(Ordering::Relaxed)
     }
 
     /// Kills the scripts or functions that have run for at least `threshold`.
