@@ -148,11 +148,6 @@ def measure(run: Run) -> Any:
 PAIRS = {"JSON.GET": "GET", "JSON.SET": "SET", "BF.ADD": "SADD", "BF.EXISTS": "SISMEMBER"}
 
 
-def cpu_ratio(data: Any, name: str) -> float:
-    rounds = zip(data["cpu"][name], data["cpu"][PAIRS[name]], strict=True)
-    return float(statistics.median(ours / other for ours, other in rounds))
-
-
 def render(data: Any) -> list[str]:
     cpu = {name: statistics.median(rounds) for name, rounds in data["cpu"].items()}
     edits = {name: statistics.median(rounds) for name, rounds in data["edits"].items()}
@@ -186,8 +181,9 @@ def render(data: Any) -> list[str]:
 
 
 def headline(data: Any) -> str:
-    get, write = (cpu_ratio(data, name) for name in ("JSON.GET", "JSON.SET"))
-    return f"JSON.GET takes {get:.1f} times the CPU time of GET, and JSON.SET {write:.1f} of SET's"
+    cpu = data["cpu"]
+    get, write = (tables.span_of([(cpu[name], cpu[PAIRS[name]])]) for name in ("JSON.GET", "JSON.SET"))
+    return f"JSON.GET takes {get} times the CPU time of GET, and JSON.SET {write} of SET's"
 
 
 SECTION = Section(

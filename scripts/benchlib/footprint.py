@@ -202,7 +202,7 @@ def headline_shapes(data: Any) -> str:
     larger = sum(it > 1 for it in tables.ratios(rows.values()))
     return (
         f"{mean_ratio(data):.2f} of the better peer's, as the geometric mean of {len(rows)} "
-        f"datasets ({tables.span(rows.values())}); {larger} of the {len(rows)} are above 1.0"
+        f"datasets that range from {tables.span(rows.values())}; {larger} of the {len(rows)} are above 1.0"
     )
 
 

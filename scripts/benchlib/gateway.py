@@ -5,7 +5,6 @@ import resource
 import shlex
 import shutil
 import socket
-import statistics
 import subprocess
 import time
 from collections.abc import Iterator
@@ -148,12 +147,8 @@ def measure(run: Run) -> Any:
     return {"cpu": cpu, "other": other, "idle_clients": idle_clients}
 
 
-def ratio(rounds: Rounds, name: str, other: str) -> float:
-    return statistics.median(a / b for a, b in zip(rounds[name], rounds[other], strict=True))
-
-
 def render(data: Any) -> list[str]:
-    pairs = {"own slot / own port": (LOCAL, OWN)}
+    pairs = {"own slot / own port": (LOCAL, OWN), "forwarded / own port": (FORWARDED, OWN)}
     pairs |= {f"forwarded / {it}": (FORWARDED, it) for it in PROXIES}
     ratios = [f"| ratio | {' | '.join(pairs)} |", "|---" + "|--:" * len(pairs) + "|"]
     for label, rounds in data["cpu"].items():
@@ -173,11 +168,11 @@ def render(data: Any) -> list[str]:
 
 
 def headline(data: Any) -> str:
-    found = [ratio(it, LOCAL, OWN) for it in data["cpu"].values()]
-    forwarded = [ratio(it, FORWARDED, OWN) for it in data["cpu"].values()]
+    local = tables.span_of((it[LOCAL], it[OWN]) for it in data["cpu"].values())
+    forwarded = tables.span_of((it[FORWARDED], it[OWN]) for it in data["cpu"].values())
     return (
-        f"{min(found):.2f} to {max(found):.2f} of the own port's CPU time for a node's own slots; "
-        f"forwarding adds {min(forwarded):.2f} to {max(forwarded):.2f} of it to the owner's time"
+        f"{local} of the own port's CPU time for a node's own slots; "
+        f"forwarding adds {forwarded} of it to the owner's time"
     )
 
 

@@ -3,7 +3,6 @@
 import contextlib
 import csv
 import shlex
-import statistics
 import subprocess
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -131,20 +130,25 @@ def render(data: Any) -> list[str]:
             for figure, heading in FIGURES.items()
             for line in tables.comparison(heading, data[figure], has_ratio=False)
         ),
+        "| requests per second | linearizable GET / GET |",
+        "|---|--:|",
+        *(f"| {label} | {tables.ratio_text(*it)} |" for label, it in read_rates(data).items()),
+        "",
     ]
 
 
-def headline(data: Any) -> str:
-    def share(pipeline: int) -> float:
-        plain, confirmed = (
-            data["rate"][f"{it}, pipeline {pipeline}"][OURS] for it in ("GET", "linearizable GET")
-        )
-        return float(statistics.median(a / b for a, b in zip(confirmed, plain)))
+def read_rates(data: Any) -> dict[str, tuple[list[float], list[float]]]:
+    """The rates of linearizable and of plain GET, under each load for which both were measured."""
+    rates = data["rate"]
+    return {
+        label.removeprefix("GET, "): (rates[f"linearizable {label}"][OURS], rounds[OURS])
+        for label, rounds in rates.items()
+        if f"linearizable {label}" in rates
+    }
 
-    return (
-        f"linearizable GET has {share(1):.0%} of the throughput of plain GET at pipeline 1, and "
-        f"{share(16):.0%} at pipeline 16"
-    )
+
+def headline(data: Any) -> str:
+    return f"linearizable GET has {tables.span_of(read_rates(data).values())} of the throughput of plain GET"
 
 
 SECTION = Section("guarantee", "The durability guarantee", measure, render, headline)

@@ -117,7 +117,7 @@ def headline_failover(data: Any) -> str:
     row = data["rows"][FIRST_WRITE]
     return (
         f"with a node timeout of {NODE_TIMEOUT_MS:,} ms, writes resume after "
-        f"{tables.median(row)} ms ({tables.peer_medians(row, 'ms')})"
+        f"{tables.median(row)} ms ({tables.peer_medians(row, 'ms')}), a ratio of {tables.span([row])}"
     )
 
 

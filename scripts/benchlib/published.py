@@ -72,6 +72,7 @@ IN_README = (
     "shapes",
     "compression",
     "drift",
+    "replication",
     "flow-control",
     "slots",
 )
@@ -79,7 +80,7 @@ NOT_MEASURED = "Not measured yet; `scripts/bench --publish` measures it."
 REPRODUCING = """## Running the benchmarks
 
 `scripts/bench --publish` builds a release binary, measures, and writes this page, its charts and the README's summary.
-Do not edit those. It takes 40 to 70 minutes, and needs two idle cores, 5 GB of memory, and `redis-benchmark`. It uses
+Do not edit those. It takes one to two hours, and needs two idle cores, 5 GB of memory, and `redis-benchmark`. It uses
 the peers that `scripts/test --setup` has installed (`REDPOLL_TEST_TOOLS`), or downloads them.
 
 The raw results of each section are stored in `target/bench`. A repeated run measures only the sections that are missing
@@ -155,13 +156,13 @@ def summary(records: dict[str, Any], for_readme: bool = False) -> list[str]:
 def losses(records: dict[str, Any]) -> list[str]:
     """A list item with the largest losses. It reads the rendered tables, so it agrees with them."""
     found = [
-        (ratio, f"  - {section.title} ({heading}): {ratio:.2f} for *{label}*.")
+        (ratio, f"  - {section.title} ({heading}): a ratio of {ratio:.2f} in the row *{label}*.")
         for section in SECTIONS
         if section.name in records
         for ratio, heading, label in tables.largest_losses(section.render(records[section.name]["data"]))
     ]
     items = [item for _, item in sorted(found, reverse=True)[:LOSSES_IN_SUMMARY]]
-    return ["- The largest losses, as ratios, with at most one from each table:", *items] if items else []
+    return ["- The largest losses, with at most one from each table:", *items] if items else []
 
 
 def commits(records: dict[str, Any]) -> str:

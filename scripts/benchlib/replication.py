@@ -2,7 +2,6 @@
 
 import contextlib
 import signal
-import statistics
 import subprocess
 import time
 from collections.abc import Callable, Iterator
@@ -128,11 +127,6 @@ def measure(run: Run) -> Any:
     return data
 
 
-def speedup(data: Any, write: str) -> float:
-    one, two = (data["elapsed"][write][f"{OURS}, {it}"] for it in ("1 thread", "2 threads"))
-    return float(statistics.median(a / b for a, b in zip(one, two)))
-
-
 def render(data: Any) -> list[str]:
     gains = "; ".join(
         f"{tables.ratio_text(it[f'{OURS}, 1 thread'], it[f'{OURS}, 2 threads'])} for {write}"
@@ -154,10 +148,13 @@ def render(data: Any) -> list[str]:
 
 
 def headline(data: Any) -> str:
-    syncs = sum(it[OURS][0] for label, it in data["paused"].items() if label.endswith("full syncs"))
+    gain = tables.span_of((it[f"{OURS}, 1 thread"], it[f"{OURS}, 2 threads"]) for it in data["elapsed"].values())
+    written = data["paused"]["64 KB: written, MB/s"]
+    syncs = data["paused"]["64 KB: full syncs"]
+    results = (f"{it} {tables.median(written, it)} MB/s with {syncs[it][0]:.0f} full syncs" for it in written)
     return (
-        f"two threads catch up {speedup(data, 'SET'):.2f} times as fast as one; a replica that is "
-        f"paused {PAUSED_SHARE:.0%} of the time needs {syncs:.0f} full syncs"
+        f"two threads catch up {gain} times as fast as one. Writes of 64 KB beside a replica that is "
+        f"paused {PAUSED_SHARE:.0%} of the time: {', '.join(results)}"
     )
 
 

@@ -75,12 +75,20 @@ def ratios(rows: Iterable[Rounds]) -> list[float]:
 
 
 def span(rows: Iterable[Rounds]) -> str:
-    """The range of the rows' ratios, as text."""
-    rows = list(rows)
-    found = ratios(rows)
+    """The range of the rows' ratios to the better peer, as text."""
+    return span_of((it[OURS], best) for it in rows if (best := better_peer(it)))
+
+
+def span_of(pairs: Iterable[tuple[list[float], list[float]]]) -> str:
+    """The range of ratios as every summary prints it, with the number of ties."""
+    pairs = list(pairs)
+    found = [statistics.median(round_ratios(*it)) for it in pairs]
+    ties = sum(is_tie(*it) for it in pairs)
     low, high = f"{min(found):.2f}", f"{max(found):.2f}"
     text = low if low == high else f"{low} to {high}"
-    return f"{text} (a tie)" if tie_count(rows) == len(found) else text
+    if ties == len(pairs):
+        return f"{text} (a tie)"
+    return f"{text} (a tie in {ties} of {len(pairs)} cases)" if ties else text
 
 
 def number(value: float) -> str:

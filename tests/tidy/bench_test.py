@@ -119,6 +119,7 @@ class Page(unittest.TestCase):
         self.assertEqual(tables.ratio_text([9] + [12] * 4, [10] * 5), "1.20, a tie (rounds: 0.90 to 1.20)")
         self.assertEqual(tables.ratio_text([9] + [12] * 8, [10] * 9), "**1.20**")
         self.assertEqual(tables.span([{"redpoll": [101], "A": [100]}]), "1.01 (a tie)")
+        self.assertEqual(tables.span_of([([1], [2]), ([2], [2])]), "0.50 to 1.00 (a tie in 1 of 2 cases)")
 
     def test_variant_of_redpoll_is_no_peer(self) -> None:
         self.assertEqual(tables.ratio({"redpoll": [2], "redpoll, other": [1], "A": [4]}), 0.5)
@@ -129,7 +130,7 @@ class Page(unittest.TestCase):
         readme = self.directory / "README.md"
         readme.write_text("<!-- scripts/bench --publish -->\n<!-- end -->")
         published.write_readme_summary(readme, {"keys": {"data": KEYS | {"rows": rows}}})
-        self.assertIn(":\n  - Bytes per key (value): 2.00 for *large*.\n<!--", readme.read_text())
+        self.assertIn(":\n  - Bytes per key (value): a ratio of 2.00 in the row *large*.\n<!--", readme.read_text())
 
     def test_page_and_readme_are_rendered_from_stored_results(self):
         text = published.page_text(self.results.load())
