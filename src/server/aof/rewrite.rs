@@ -381,6 +381,7 @@ impl Writer {
     fn abandon_first_base(&mut self) {
         self.abandon_rewrite();
         self.back_off();
+        self.server.aof.set_phase(Phase::Off);
         self.close();
         self.server.aof.rewrite_ends(unix_millis(), false);
         self.server.aof.end_flush(Flush::Failed);

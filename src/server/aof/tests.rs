@@ -6,7 +6,7 @@ use support::eventually;
 
 use super::*;
 use crate::config::table::Fsync;
-use crate::engine::testing::Local;
+use crate::engine::testing::{Local, show};
 use crate::persist::aof::Manifest;
 use crate::server::files::data_file::tests::disk;
 use crate::server::snapshot::iter::Urgency;
@@ -155,4 +155,15 @@ fn open_aof_gets_the_writes_while_appendonly_is_briefly_off() {
     server.apply_settings(enabled);
     assert!(exit(writer));
     restart(directory.path()).check("EXISTS key => :1");
+}
+
+#[test]
+fn info_reports_loading_for_as_long_as_clients_are_refused() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let mut local = restart(directory.path());
+    for is_refusing in [true, false] {
+        local.server.conditions.set(Condition::LOADING, is_refusing);
+        let info = show(&local.run(&["INFO", "persistence"]));
+        assert_eq!(info.contains("loading:1"), is_refusing);
+    }
 }

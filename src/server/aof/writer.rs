@@ -219,7 +219,7 @@ impl Writer {
         }
         if wanted && self.open.is_none() {
             self.begin();
-        } else if !wanted && was_open {
+        } else if !wanted && was_open && self.stop_collecting() {
             tracing::info!("append-only file turned off");
             server.aof.off_since.store(unix_millis().0, Ordering::Relaxed);
             // Close before cancelling the rewrite. A client that turns the AOF on again meanwhile
@@ -230,6 +230,19 @@ impl Writer {
             server.durability.recheck();
         }
         self.record_newer_snapshot();
+    }
+
+    /// Stops collecting writes for the open file, so that no shutdown relies on it any longer.
+    /// Returns false if `appendonly` was turned on again during the wait for running scripts.
+    fn stop_collecting(&self) -> bool {
+        tracing::info!("turning off the append-only file once running commands have ended");
+        let _alone = self.server.keyspace.keyspace_lock().exclusive();
+        if self.server.settings.load().appendonly {
+            return false;
+        }
+        self.server.aof.set_phase(Phase::Off);
+        self.server.log_if_wanted();
+        true
     }
 
     /// Marks an inactive AOF as outdated after a newer snapshot, so that a later start with
@@ -355,10 +368,6 @@ impl Writer {
     pub(super) fn close(&mut self) -> bool {
         let server = Arc::clone(&self.server);
         let alone = server.keyspace.keyspace_lock().exclusive();
-        if !server.settings.load().appendonly {
-            // The file lacks all later writes, so a shutdown must not rely on it during the fsync.
-            server.aof.set_phase(Phase::Off);
-        }
         server.log_if_wanted();
         let end = server.stamped_end();
         drop(alone);

@@ -184,10 +184,15 @@ impl Saving {
         let saves = *server.persistence.saves.lock();
         let progress = &server.persistence.progress;
         let of_this = |counter| if saves.began.is_some() { load(counter) } else { 0 };
+        let conditions = server.conditions.load();
+        // Clients also get LOADING before and after the node reads a file, as while it creates its
+        // first AOF. They take `loading:0` as the sign that it serves.
+        let is_refusing = conditions.contains(Condition::LOADING);
+        let without_file = Progress { began: reading.now, total: 0, loaded: 0 };
         Saving {
             saves,
-            loading: server.loading.progress(),
-            is_async_load: server.conditions.load().contains(Condition::ASYNC_LOADING),
+            loading: server.loading.progress().or(is_refusing.then_some(without_file)),
+            is_async_load: conditions.contains(Condition::ASYNC_LOADING),
             keys_done: of_this(&progress.keys_done),
             keys_total: of_this(&progress.keys_total),
             captured_bytes: of_this(&progress.captured_bytes),
