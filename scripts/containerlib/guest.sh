@@ -31,6 +31,7 @@ boot() {
     local faster='mitigations=off init_on_alloc=0 tsc=reliable cryptomgr.notests norandmaps'
     echo "$2" >"$shared/command"
     echo 1 >"$shared/status"
+    [ "$accelerator" != tcg ] || touch "$shared/emulated"
     "${qemu[@]}" -accel "$accelerator" -initrd "$guest/initrd.img" \
         -append "root=/dev/vda rw init=/start console=ttyS0 quiet loglevel=1 panic=-1 softlockup_panic=1 $faster" \
         -drive "if=virtio,format=raw,cache=unsafe,snapshot=$1,file=$guest/disk" \

@@ -17,12 +17,23 @@ start() {
     done
 }
 
+# An emulated context switch takes about a millisecond, so the kernel's default time slices would
+# leave little time for work.
+lengthen_time_slices() {
+    local scheduler=/sys/kernel/debug/sched
+    mount -t debugfs debugfs /sys/kernel/debug
+    echo NO_WAKEUP_PREEMPTION >$scheduler/features
+    echo 20000000 >$scheduler/min_granularity_ns
+    echo 100000000 >$scheduler/latency_ns
+}
+
 run() {
     stty -onlcr
     ulimit -n 65536
     mkdir -p /dev/shm ~/.docker
     mount -t tmpfs shm /dev/shm
     mount -t cgroup2 cgroup /sys/fs/cgroup
+    if [ -e /shared/emulated ]; then lengthen_time_slices; fi
     ip link set lo up
     # Real clients have their own hosts, so their buffers must not throttle the nodes' sockets.
     echo 786432 786432 786432 >/proc/sys/net/ipv4/tcp_mem
