@@ -120,16 +120,16 @@ fn shutdown_waits_for_a_new_aof_while_the_old_one_is_being_closed() {
 fn aof_stays_complete_if_it_is_turned_off_and_on_during_a_script() {
     let mut server = TestServer::start(&["--appendonly", "yes", "--busy-reply-threshold", "0"]);
     let mut client = server.client();
-    run_all(&mut client, &["SET key 1"]);
+    run_all(&mut client, &["SET key 1", "CONFIG SET loglevel debug"]);
     let mut scripted = server.client();
     let script = "redis.log(redis.LOG_WARNING, 'looping') while true do end";
     scripted.send(&encode(&["EVAL", script, "1", "other"])).expect("sent");
     eventually("the script runs", || server.log().contains("looping"));
     run_all(&mut client, &["CONFIG SET appendonly no"]);
-    eventually("the AOF thread waits for it", || server.log().contains("turning off"));
-    run_all(&mut client, &["CONFIG SET appendonly yes"]);
+    eventually("the AOF thread waits for it", || server.log().contains("stays open"));
+    run_all(&mut client, &["SET between 1", "CONFIG SET appendonly yes", "SET after 1"]);
     server.signal("TERM");
-    assert_eq!(keys_after_restart(&mut server), 1);
+    assert_eq!(keys_after_restart(&mut server), 3);
     assert!(!server.log().contains("data was lost"));
 }
 

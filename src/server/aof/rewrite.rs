@@ -27,7 +27,7 @@ use crate::base::error::with_causes;
 use crate::config::Settings;
 use crate::config::table::Fsync;
 use crate::engine::{unix_millis, unix_time};
-use crate::keyspace::{Scope, Ticket};
+use crate::keyspace::{KeyspaceGuard, Scope, Ticket};
 use crate::persist::aof::fingerprint::Checksum;
 use crate::persist::aof::position::checkpoint;
 use crate::persist::aof::{Manifest, Part};
@@ -68,11 +68,11 @@ impl Writer {
     /// Starts a rewrite that was requested, or an automatic one that is due.
     pub(super) fn rewrite_if_wanted(&mut self) {
         let server = Arc::clone(&self.server);
-        let has_to_begin = self.open.is_none() && server.settings.load().appendonly;
-        // The ticket blocks new scripts. Drop it unless the first base or this rewrite must wait.
-        let ticket = self.queued.take_if(|_| !has_to_begin);
-        let is_beginning = has_to_begin || server.aof.phase() == Phase::WritingFirstBase;
-        if self.rewrite.is_some() || is_beginning || self.is_loading() {
+        let is_switching = self.open.is_some() != server.settings.load().appendonly;
+        // The ticket blocks new scripts. Drop it unless `appendonly` or this rewrite must wait.
+        let ticket = self.queued.take_if(|_| !is_switching);
+        let is_beginning = server.aof.phase() == Phase::WritingFirstBase;
+        if self.rewrite.is_some() || is_switching || is_beginning || self.is_loading() {
             return;
         }
         let is_wanted = server.aof.is_scheduled() || self.is_rewrite_due();
@@ -118,17 +118,23 @@ impl Writer {
         self.open.is_some() && growth.is_due(&self.server.settings.load())
     }
 
+    /// Takes the exclusive lock, or queues for it behind long scripts. This thread cannot wait for
+    /// those, because it must keep writing the AOF.
+    pub(super) fn lock_or_queue<'a>(&mut self, server: &'a Server) -> Option<KeyspaceGuard<'a>> {
+        let ticket = self.queued.take();
+        let alone = server.keyspace.keyspace_lock().exclusive_unless_reserved().ok();
+        if alone.is_none() {
+            self.queued = ticket.or_else(|| join_queue(server));
+        }
+        alone
+    }
+
     /// Starts the snapshot for a base and records the log position. Returns `None` if another
     /// snapshot is running, the dataset is being replaced, or a long script is running.
     fn start_snapshot(&mut self, settings: &Settings) -> Option<RewriteStart> {
-        let server = &self.server;
+        let server = &Arc::clone(&self.server);
         let form = base::form(settings);
-        // Do not wait for a long script: this thread must keep writing the AOF.
-        let ticket = self.queued.take();
-        let Ok(alone) = server.keyspace.keyspace_lock().exclusive_unless_reserved() else {
-            self.queued = ticket.or_else(|| join_queue(server));
-            return None;
-        };
+        let alone = self.lock_or_queue(server)?;
         if self.open.is_none() && self.is_urgent() {
             server.keyspace.preempt_snapshot(&alone);
         }

@@ -74,7 +74,7 @@ pub(super) struct Writer {
     events: Receiver<Event>,
     pub open: Option<Open>,
     pub rewrite: Option<Rewrite>,
-    /// While a rewrite waits for reservations: the ticket that keeps new scripts from starting.
+    /// While the thread waits for reservations: the ticket that keeps new scripts from starting.
     pub queued: Option<Ticket>,
     /// Rewrites begun so far.
     pub rewrites: u64,
@@ -219,7 +219,7 @@ impl Writer {
         }
         if wanted && self.open.is_none() {
             self.begin();
-        } else if !wanted && was_open && self.stop_collecting() {
+        } else if !wanted && was_open && (self.open.is_none() || self.stop_collecting()) {
             tracing::info!("append-only file turned off");
             server.aof.off_since.store(unix_millis().0, Ordering::Relaxed);
             // Close before cancelling the rewrite. A client that turns the AOF on again meanwhile
@@ -233,15 +233,18 @@ impl Writer {
     }
 
     /// Stops collecting writes for the open file, so that no shutdown relies on it any longer.
-    /// Returns false if `appendonly` was turned on again during the wait for running scripts.
-    fn stop_collecting(&self) -> bool {
-        tracing::info!("turning off the append-only file once running commands have ended");
-        let _alone = self.server.keyspace.keyspace_lock().exclusive();
-        if self.server.settings.load().appendonly {
+    /// Returns false if the file stays open: a long script runs, or `appendonly` is on again.
+    fn stop_collecting(&mut self) -> bool {
+        let server = Arc::clone(&self.server);
+        let Some(_alone) = self.lock_or_queue(&server) else {
+            tracing::debug!("the append-only file stays open until running scripts have ended");
+            return false;
+        };
+        if server.settings.load().appendonly {
             return false;
         }
-        self.server.aof.set_phase(Phase::Off);
-        self.server.log_if_wanted();
+        server.aof.set_phase(Phase::Off);
+        server.log_if_wanted();
         true
     }
 
