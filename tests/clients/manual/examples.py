@@ -120,9 +120,10 @@ class Recipes(unittest.TestCase):
         assert page.client.smembers("paid") == {"order-17"}
         temporary = ["NOACK", "LOADING", "TRYAGAIN", "NOREPLICAS", "BUSY"]
         for code in [*temporary, "BUSYGROUP", "OOM", "CROSSSLOT", "NOAUTH", "NOPERM"]:
-            with self.assertRaises(redis.RedisError) as raised:
-                page.client.eval("return redis.error_reply(ARGV[1])", 0, f"{code} reason")
-            assert page.is_temporary(raised.exception) == (code in temporary), code
+            for prefix in ["", "EXECABORT Transaction discarded because of: "]:
+                with self.assertRaises(redis.RedisError) as raised:
+                    page.client.eval("return redis.error_reply(ARGV[1])", 0, f"{prefix}{code} reason")
+                assert page.is_temporary(raised.exception) == (code in temporary), prefix + code
         assert page.retry(Mock(side_effect=[redis.TimeoutError, 7])) == 7
         for error, seconds in [(redis.ResponseError, 60), (redis.TimeoutError, -1)]:
             self.assertRaises(error, page.retry, Mock(side_effect=[error, 7]), seconds)
