@@ -134,6 +134,32 @@ fn aof_stays_complete_if_it_is_turned_off_and_on_during_a_script() {
 }
 
 #[test]
+fn aof_moves_to_a_new_dir_however_briefly_it_is_off() {
+    let ways: [&[&str]; 3] = [
+        &["appendonly no", "dir new", "appendonly yes"],
+        &["appendonly no dir new", "appendonly yes"],
+        &["appendonly no", "dir new appendonly yes"],
+    ];
+    for_each(&ways, |changes| {
+        let mut server =
+            TestServer::start(&["--appendonly", "yes", "--enable-protected-configs", "yes"]);
+        let mut client = server.client();
+        let new = server.directory().join("new");
+        fs::create_dir(&new).expect("writable");
+        run_all(&mut client, &["SET before 1"]);
+        eventually("the AOF thread is idle", || info(&mut client, "aof_buffer_length") == "0");
+        for change in *changes {
+            run_all(&mut client, &[&format!("CONFIG SET {change}")]);
+        }
+        run_all(&mut client, &["SET after 1"]);
+        server.stop();
+        server.set_directives(&["--appendonly", "yes", "--dir", new.to_str().expect("text")]);
+        server.restart();
+        assert_eq!(server.client().run("DBSIZE").int(), 2, "{changes:?}");
+    });
+}
+
+#[test]
 fn waiting_for_the_first_base_can_be_aborted_or_forced() {
     let mut server = TestServer::start(&DIRECTIVES);
     let mut client = populate(&server, 100_000);

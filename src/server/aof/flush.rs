@@ -10,7 +10,7 @@ use std::time::Duration;
 use super::writer::Writer;
 use crate::state::Server;
 use crate::state::conditions::Condition;
-use crate::state::persistence::aof::{Flush, Phase};
+use crate::state::persistence::aof::Flush;
 
 /// How often the exiting thread checks whether the first base is complete.
 const POLL_EVERY: Duration = Duration::from_millis(10);
@@ -23,7 +23,7 @@ pub(in crate::server) struct Incomplete;
 /// Whether `appendonly` is on and part of the dataset is not written to the AOF yet.
 pub(in crate::server) fn needs_flush(server: &Server) -> bool {
     let aof = &server.aof;
-    let is_written = aof.phase() == Phase::On
+    let is_written = aof.has_base()
         && aof.behind(server.log.write_position()) == 0
         && !server.conditions.load().contains(Condition::AOF_FAILS);
     server.settings.load().appendonly && !is_written

@@ -37,7 +37,7 @@ impl Writer {
     /// Whether the AOF belongs to the current dataset and has its base, or is turned off.
     pub(super) fn is_complete(&self) -> bool {
         match &self.open {
-            Some(open) => open.temporary.is_none() && open.incremental.follows(&self.server.log),
+            Some(open) => self.server.aof.has_base() && open.incremental.follows(&self.server.log),
             None => !self.server.settings.load().appendonly,
         }
     }

@@ -68,7 +68,10 @@ impl Writer {
     /// Starts a rewrite that was requested, or an automatic one that is due.
     pub(super) fn rewrite_if_wanted(&mut self) {
         let server = Arc::clone(&self.server);
-        let is_switching = self.open.is_some() != server.settings.load().appendonly;
+        let is_switching = match self.open {
+            Some(_) => self.must_close(),
+            None => server.settings.load().appendonly,
+        };
         // The ticket blocks new scripts. Drop it unless `appendonly` or this rewrite must wait.
         let ticket = self.queued.take_if(|_| !is_switching);
         let is_beginning = server.aof.phase() == Phase::WritingFirstBase;
@@ -244,6 +247,7 @@ impl Writer {
     /// Resolves the AOF directory again. The working directory may have changed or been deleted
     /// since the files were last written.
     fn resolve_dir(&mut self, settings: &Settings) -> Result<(), AofDirError> {
+        self.server.aof.has_new_dir.store(false, Ordering::SeqCst);
         let found = AofDir::of(settings);
         self.dir = found.map_err(AofDirError::io("find", Path::new(".")))?;
         Ok(())

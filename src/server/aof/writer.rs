@@ -204,7 +204,6 @@ impl Writer {
     /// Turns the AOF on or off according to `appendonly`, and recreates it if the log was
     /// restarted.
     pub(super) fn apply_settings(&mut self) {
-        let wanted = self.server.settings.load().appendonly;
         let server = Arc::clone(&self.server);
         let is_stale = |open: &Open| !open.incremental.follows(&server.log);
         let was_open = self.open.is_some();
@@ -217,9 +216,7 @@ impl Writer {
             // A later base will include these replica-local writes.
             server.log.drop_local(u64::MAX);
         }
-        if wanted && self.open.is_none() {
-            self.begin();
-        } else if !wanted && was_open && (self.open.is_none() || self.stop_collecting()) {
+        if was_open && self.must_close() && (self.open.is_none() || self.stop_collecting()) {
             tracing::info!("append-only file turned off");
             server.aof.off_since.store(unix_millis().0, Ordering::Relaxed);
             // Close before cancelling the rewrite. A client that turns the AOF on again meanwhile
@@ -229,7 +226,16 @@ impl Writer {
             server.durability.reset_disk_offset();
             server.durability.recheck();
         }
+        if self.open.is_none() && server.settings.load().appendonly {
+            self.begin();
+        }
         self.record_newer_snapshot();
+    }
+
+    /// Whether the settings no longer call for the open files.
+    pub(super) fn must_close(&self) -> bool {
+        !self.server.settings.load().appendonly
+            || self.server.aof.has_new_dir.load(Ordering::Acquire)
     }
 
     /// Stops collecting writes for the open file, so that no shutdown relies on it any longer.
@@ -240,7 +246,7 @@ impl Writer {
             tracing::debug!("the append-only file stays open until running scripts have ended");
             return false;
         };
-        if server.settings.load().appendonly {
+        if !self.must_close() {
             return false;
         }
         server.aof.set_phase(Phase::Off);

@@ -1,6 +1,7 @@
 //! CONFIG SET and CONFIG REWRITE, and the hooks that apply changed settings.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use super::certificates::ConfigSet;
 use super::shared_config::edit_overlay;
@@ -76,8 +77,11 @@ const HOOKS: &[ConfigHook<ControlLoop>] = &[
     },
     ConfigHook {
         prepare: |_, change| aof::prepare(&change.before, &change.after),
-        apply: |node, change| {
-            if change.after.appendonly && !change.before.appendonly {
+        apply: |node, Change { before, after, .. }| {
+            if before.dir != after.dir && !(before.appendonly && after.appendonly) {
+                node.server.aof.has_new_dir.store(true, Ordering::Release);
+            }
+            if after.appendonly && !before.appendonly {
                 // INFO must show the rewrite of the first base right after the reply.
                 node.server.aof.request_rewrite(false);
             }

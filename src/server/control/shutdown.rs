@@ -23,7 +23,7 @@ use crate::shard::MemberEvent;
 use crate::spec::{CmdError, CmdResult};
 use crate::state::conditions::Condition;
 use crate::state::control::{ReplyHandle, Shutdown};
-use crate::state::persistence::aof::{Flush, Phase};
+use crate::state::persistence::aof::Flush;
 use crate::state::{Mail, Server};
 
 /// The error for SHUTDOWN callers when the shutdown fails or is aborted.
@@ -234,7 +234,7 @@ impl ControlLoop {
     fn awaits_script(&self) -> bool {
         let is_forced = self.ending.as_ref().is_some_and(|ending| ending.options.force);
         let aof = &self.server.aof;
-        let needs_base = !is_forced && aof.flush() == Flush::Requested && aof.phase() != Phase::On;
+        let needs_base = !is_forced && aof.flush() == Flush::Requested && !aof.has_base();
         (needs_base || self.saves()) && self.has_running_script()
     }
 

@@ -63,6 +63,9 @@ pub struct Aof {
     pub has_newer_snapshot: AtomicBool,
     /// The files hold a dataset that a full sync has dropped and not yet replaced.
     pub has_dropped_data: AtomicBool,
+    /// `dir` has changed while `appendonly` was off. Files that are still open from before must be
+    /// closed, even if the setting is on again.
+    pub has_new_dir: AtomicBool,
     /// Set when shutdown has saved the final snapshot. An incomplete AOF then does not block the
     /// exit.
     pub has_final_snapshot: AtomicBool,
@@ -93,6 +96,7 @@ impl Default for Aof {
             off_since: AtomicU64::new(0),
             has_newer_snapshot: AtomicBool::new(false),
             has_dropped_data: AtomicBool::new(false),
+            has_new_dir: AtomicBool::new(false),
             has_final_snapshot: AtomicBool::new(false),
             flush: Mutex::default(),
             is_syncing: AtomicBool::new(false),
@@ -117,6 +121,12 @@ impl Aof {
     pub fn phase(&self) -> Phase {
         [Phase::Off, Phase::WritingFirstBase, Phase::On]
             [usize::from(self.phase.load(Ordering::Acquire))]
+    }
+
+    /// Whether a restart would find a base for the writes that are being appended.
+    #[must_use]
+    pub fn has_base(&self) -> bool {
+        !self.has_new_dir.load(Ordering::Acquire) && self.phase() == Phase::On
     }
 
     pub fn set_phase(&self, phase: Phase) {
