@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use fastrand::Rng;
-use support::{Client, Sent, TestServer, WriteVerifier, eventually, start_oracle, until};
+use support::{Client, Sent, TestServer, WriteVerifier, contents, eventually, start_oracle, until};
 
 use super::aof_crash::variable;
 
@@ -85,4 +85,23 @@ fn every_kind_of_acknowledged_write_survives_a_crash() {
     }
     println!("{rounds} crashes, {answered} acknowledged commands");
     assert!(answered > 0, "nothing was tested");
+}
+
+#[test]
+fn comparison_of_sorted_sets_ignores_only_the_sign_of_zero() {
+    let server = TestServer::start(&["--enable-debug-command", "yes"]);
+    let mut client = server.client();
+    assert!(client.run("CONFIG SET zset-max-listpack-entries 0").is_ok());
+    let mut describe = |members: &str| {
+        client.run("DEL z");
+        client.run(&format!("ZADD z {members}"));
+        contents(0..1, &mut client)
+    };
+    let expected = describe("0 a 1 b inf c");
+    assert_eq!(describe("-0 a 1 b inf c"), expected);
+    for other in
+        ["0 x 1 b inf c", "0 a 1.0000000000000002 b inf c", "0 a 1 b", "1e-300 a 1 b inf c"]
+    {
+        assert_ne!(describe(other), expected, "{other}");
+    }
 }

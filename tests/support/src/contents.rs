@@ -46,14 +46,18 @@ pub fn contents_without(open: &[&str], databases: Range<u8>, client: &mut Client
                 vec![&b"XINFO"[..], b"STREAM", key, b"FULL"],
                 vec![&b"GETRANGE"[..], key, b"0", b"3"],
                 vec![&b"HKEYS"[..], key],
+                vec![&b"ZCOUNT"[..], key, b"0", b"0"],
             ]
         });
         let answers = call_pipelined(client, &questions.collect::<Vec<_>>());
-        for (key, answers) in keys.iter().zip(answers.chunks(5)) {
-            let [digest, until, stream, head, fields] = answers else { unreachable!("as asked") };
+        for (key, answers) in keys.iter().zip(answers.chunks(6)) {
+            let [digest, until, stream, head, fields, zeros] = answers else {
+                unreachable!("as asked")
+            };
             let stream = without(open, &stream.without_times());
             let value = match head {
                 Value::Bulk(head) if head == b"HYLL" => registers(client, key),
+                _ if matches!(zeros, Value::Int(1..)) => scored_members(client, key),
                 _ => digest.items()[0].text(),
             };
             let lifetimes = lifetimes(client, key, fields);
@@ -71,6 +75,18 @@ fn registers(client: &mut Client, key: &[u8]) -> String {
     };
     bytes.iter_mut().take(16).skip(8).for_each(|byte| *byte = 0);
     bytes.escape_ascii().to_string()
+}
+
+/// The members of a sorted set, with their scores as numbers. A digest distinguishes -0 from 0, but
+/// a listpack does not, so Redis too may lose that sign whenever it loads the set.
+fn scored_members(client: &mut Client, key: &[u8]) -> String {
+    let reply = client.call(&[b"ZRANGE".as_slice(), key, b"0", b"-1", b"WITHSCORES"]);
+    let Value::Array(items) = reply else { return reply.to_string() };
+    let describe = |pair: &[Value]| {
+        let score: f64 = pair[1].text().parse().expect("a score");
+        format!("{}={:?} ", pair[0], score + 0.0)
+    };
+    items.chunks(2).map(describe).collect()
 }
 
 /// The expiry times of hash fields, which digests do not cover.
