@@ -89,8 +89,8 @@ def render(data: Any) -> list[str]:
 
 
 def headline(data: Any) -> str:
-    before, during = (tables.median(data["rows"][it]) for it in (BEFORE, DURING))
-    return f"p99.9 is {during} ms, and {before} ms before it starts"
+    during = data["rows"][DURING]
+    return f"p99.9 is {tables.median(during)} ms ({tables.peer_medians(during, 'ms')})"
 
 
 SECTION = Section("defrag", "Latency during defragmentation", measure, render, headline)

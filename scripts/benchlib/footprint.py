@@ -199,10 +199,12 @@ def render_shapes(data: Any) -> list[str]:
 
 def headline_shapes(data: Any) -> str:
     rows = data["rows"]
-    larger = sum(it > 1 for it in tables.ratios(rows.values()))
+    ratios = tables.ratios(rows.values())
+    larger = sum(it > 1 for it in ratios)
     return (
         f"{mean_ratio(data):.2f} of the better peer's, as the geometric mean of {len(rows)} "
-        f"datasets that range from {tables.span(rows.values())}; {larger} of the {len(rows)} are above 1.0"
+        f"datasets (median {statistics.median(ratios):.2f}) that range from {tables.span(rows.values())}; "
+        f"{larger} of the {len(rows)} are above 1.0"
     )
 
 

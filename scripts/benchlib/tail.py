@@ -120,7 +120,7 @@ def chart(data: Any) -> str:
 
 
 def headline(data: Any) -> str:
-    return f"p99.9 is {tables.span(data['rows'].values())} of the better peer's"
+    return f"a single node's p99.9 is {tables.span(data['rows'].values())} of the better peer's"
 
 
 SECTION = Section("tail", "Tail latency", measure, render, headline, chart, is_optional=True)
