@@ -5,6 +5,7 @@ use std::net::{Ipv4Addr, SocketAddrV4, UdpSocket};
 use std::sync::atomic::{AtomicU16, Ordering};
 
 use rustix::net::{self, AddressFamily, SocketFlags, SocketType};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// The first port. All client and bus ports lie below Linux's ephemeral port range (32768 and up).
 const FIRST: u16 = 10_500;
@@ -21,6 +22,7 @@ const COUNT: u16 = BUS;
 #[must_use]
 pub fn free_port() -> u16 {
     static NEXT: AtomicU16 = AtomicU16::new(0);
+    raise_open_files_limit();
     // Test binaries that run at the same time start at different places.
     let start = u16::try_from(std::process::id() * 37 % u32::from(COUNT)).expect("below COUNT");
     for _ in 0..COUNT {
@@ -35,6 +37,14 @@ pub fn free_port() -> u16 {
         }
     }
     panic!("no free port");
+}
+
+/// Each reserved port takes a file descriptor. `cargo test` runs all tests in one process, which
+/// reserves more ports than the usual soft limit of 1,024 allows.
+fn raise_open_files_limit() {
+    let limit = getrlimit(Resource::Nofile);
+    setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit })
+        .expect("the soft limit may equal the hard limit");
 }
 
 /// Whether a server could listen on `port` and on its cluster bus port.
@@ -88,6 +98,14 @@ mod tests {
             let again = UdpSocket::bind(("127.0.0.1", *port));
             assert!(again.is_err(), "another process would take {port}");
         }
+    }
+
+    #[test]
+    fn reservations_can_exceed_the_initial_limit_on_open_files() {
+        let program = std::env::current_exe().expect("the test binary");
+        let script = r#"ulimit -Sn 64; exec "$0" free_port_never_repeats_a_port_or_a_bus_port"#;
+        let (_, output) = run_to_end("sh", &["-c", script, &program.to_string_lossy()]);
+        assert!(output.contains("1 passed"), "{output}");
     }
 
     #[test]
