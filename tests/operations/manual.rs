@@ -114,3 +114,28 @@ fn tutorial_works_as_printed() {
         panic!("{printed}");
     }
 }
+
+/// Delays the creation of the AOF, during which a node reports that it is loading.
+const SLOW_FIRST_AOF: &str = r#"
+#include <fcntl.h>
+#include <string.h>
+#include <sys/stat.h>
+#include <unistd.h>
+int mkdir(const char *path, mode_t mode) {
+    if (strstr(path, "appendonlydir") && access(path, F_OK)) sleep(1);
+    return mkdirat(AT_FDCWD, path, mode);
+}
+"#;
+
+#[test]
+#[ignore = "needs namespaces"]
+fn cluster_is_created_from_nodes_that_are_still_starting() {
+    if !Kind::Redis.is_installed() || !may_unshare("-rnpf") {
+        return;
+    }
+    let directory = tempfile::tempdir().expect("a directory");
+    let preload = support::preload(directory.path(), SLOW_FIRST_AOF);
+    let found = all_recipes().into_iter().find(|(name, _)| name.contains("A cluster by hand"));
+    let (_, recipe) = found.expect("the recipe");
+    assert_eq!(run(&format!("export '{preload}'\n{recipe}")), Ok(()));
+}

@@ -286,8 +286,11 @@ impl Session {
 
     /// The connection to a node that may have been started a moment ago.
     fn link_soon(&self, address: &Address) -> Result<Link, ToolError> {
-        const LIMIT: Duration = Duration::from_secs(5);
-        retry(LIMIT, || self.link(address), |it| matches!(it, Err(ToolError::Unreachable { .. })))
+        retry(
+            new_node::STARTUP_LIMIT,
+            || self.link(address),
+            |it| matches!(it, Err(ToolError::Unreachable { .. })),
+        )
     }
 
     fn link(&self, address: &Address) -> Result<Link, ToolError> {

@@ -11,11 +11,14 @@ use super::status::{self, Status};
 use super::{Session, check, show, users};
 use crate::tools::client::{
     Address, Health, Info, Link, Login, Member, Node, REPLY_LIMIT, ToolError, Topology, discovery,
-    split_args,
+    retry, split_args,
 };
 
 /// The interval at which a new node is introduced again to nodes that do not know it.
 const MEET_AGAIN_AFTER: Duration = Duration::from_secs(3);
+
+/// How long a node that was just started may take to listen, and then to finish loading.
+pub(super) const STARTUP_LIMIT: Duration = Duration::from_secs(5);
 
 const DEFAULT_USER: &str = "default";
 
@@ -295,11 +298,13 @@ impl Copied {
 pub(super) fn check_new(link: &mut Link, topology: &Topology) -> Result<Node, ToolError> {
     let address = link.address().clone();
     let refuse = |problem: &str| Err(ToolError::Failed(format!("{address} {problem}")));
-    let info = Info::read(link)?;
+    // Even an empty node reports loading while it starts, for example until its first AOF exists.
+    let is_starting = |info: &Info| info.is_loading() && !info.is_replica();
+    let info = retry(STARTUP_LIMIT, || Info::read(link), |it| it.as_ref().is_ok_and(is_starting))?;
     if info.number("cluster_enabled") != 1 {
         return refuse("is no cluster node: start it with `--cluster-enabled yes`");
     }
-    if info.is_loading() && !info.is_replica() {
+    if is_starting(&info) {
         return refuse("is loading a dataset; a new node must be empty");
     }
     let mut node = discovery::ask(link)?;
