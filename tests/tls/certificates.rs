@@ -243,8 +243,10 @@ fn search_for_a_chain_is_bounded() {
 }
 
 #[test]
-#[ignore = "needs openssl"]
+#[ignore = "needs an idle machine"]
 fn server_loads_every_common_key_format() {
+    // Unoptimized, scrypt takes a large part of the server's time limit for reading a key.
+    support::run_alone();
     let pki = Pki::new();
     pki.issue("node", "ca", "", "");
     let (server, port) = pki.serve(Kind::Redpoll, "node", "--tls-auto-reload-interval 0");
