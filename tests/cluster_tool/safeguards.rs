@@ -365,3 +365,76 @@ fn reshard_closes_a_slot_whose_source_missed_the_ownership_change() {
     done(&["reshard", &nodes[0], "--to", &nodes[2], "--range", "1", "--yes"]);
     assert!(!from.client().run("CLUSTER NODES").text().contains('['), "no slot is open");
 }
+
+/// Gives `node` the key `{b}`, whose slot belongs to `owner`.
+fn add_stray_key(node: &TestServer, owner: &TestServer) {
+    expect_ok(node, &format!("CLUSTER SETSLOT 3300 IMPORTING {}", owner.id()));
+    let mut client = node.client();
+    assert!(client.run("ASKING").is_ok() && client.run("SET {b} stray").is_ok());
+    expect_ok(node, "CLUSTER SETSLOT 3300 STABLE");
+}
+
+#[test]
+#[ignore = "slow"]
+fn fix_with_replace_keeps_the_stray_value_after_a_conflict() {
+    let cluster = TestCluster::start(3);
+    let owner = &cluster.nodes[0];
+    let entry = address(owner);
+    expect_ok(owner, "SET {b} owned");
+    add_stray_key(&cluster.nodes[1], owner);
+    fails(&["fix", &entry, "--yes"], 1, "with different values");
+    done(&["fix", &entry, "--yes", "--replace"]);
+    assert_eq!(owner.client().run("GET {b}").text(), "stray");
+}
+
+#[test]
+#[ignore = "slow"]
+fn primary_with_stray_keys_keeps_its_last_slot() {
+    let cluster = TestCluster::start(3);
+    let spare = TestCluster::unjoined(&[Redpoll]);
+    let owner = &cluster.nodes[0];
+    let leaving = &spare.nodes[0];
+    let entry = address(owner);
+    let name = address(leaving);
+    done(&["add-node", &name, &entry]);
+    done(&["reshard", &entry, "--to", &name, "--range", "1", "--yes"]);
+    expect_ok(leaving, "CONFIG SET cluster-allow-replica-migration yes");
+    add_stray_key(leaving, owner);
+    let remove = ["del-node", &entry, &name, "--yes"];
+    fails(&remove, 3, "would lose these keys");
+    fails(&["reshard", &entry, "--to", &entry, "--range", "1", "-y"], 3, "would lose these keys");
+    done(&["fix", &entry, "--yes"]);
+    done(&remove);
+    assert_eq!(owner.client().run("GET {b}").text(), "stray");
+}
+
+#[test]
+#[ignore = "slow"]
+fn slots_granted_to_a_lost_node_are_taken_back_without_the_guarantee() {
+    let mut cluster = TestCluster::start(3);
+    let entry = address(&cluster.nodes[0]);
+    let target = cluster.nodes[1].id();
+    expect_ok(&cluster.nodes[0], "SET {b} kept");
+    expect_ok(&cluster.nodes[0], "SAVE");
+    expect_ok(&cluster.nodes[0], "CLUSTER SAVECONFIG");
+    cluster.nodes[1].kill();
+    // The source restarts with the record that it saves before it sends a grant.
+    let source = &mut cluster.nodes[0];
+    source.kill();
+    let path = source.directory().join("nodes.conf");
+    let saved = std::fs::read_to_string(&path).expect("the node's state");
+    let job = "a".repeat(40);
+    let granted = format!("{saved}vars redpoll-granted {job}:{target}:1:3300-3300\n");
+    std::fs::write(path, granted).expect("a writable file");
+    source.restart();
+    expect_ok(source, "CONFIG SET cluster-slot-migration-write-pause-timeout 1000");
+    set_node_timeout(1000, &cluster.nodes);
+    eventually("the tool asks before it gives up the migration", || {
+        let run = run(&["fix", &entry, "--give-up-lost"]);
+        run.code == 4 && run.out.contains("takes back slots")
+    });
+    done(&["fix", &entry, "--give-up-lost", "--yes"]);
+    eventually("the source serves the key", || {
+        cluster.nodes[0].client().run("GET {b}").to_string().contains("kept")
+    });
+}

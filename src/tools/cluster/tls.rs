@@ -14,7 +14,9 @@ macro_rules! options {
             "cacertdir" "DIR" cacertdir: PathBuf = "A directory of trusted CA certificates";
             "cert" "FILE" cert: PathBuf = "The client certificate";
             "key" "FILE" key: PathBuf = "Its private key, unless the certificate's file has it";
-            "sni" "NAME" sni: String = "The name to send, and to expect in every certificate";
+            "sni" "NAME" sni: String =
+                "The name to send, and to expect in every certificate that has a DNS name or IP \
+                 address among its alternative names";
             "tls-ciphers" "LIST" ciphers: String = "The cipher suites of TLS 1.2";
             "tls-ciphersuites" "LIST" ciphersuites: String = "The cipher suites of TLS 1.3";
         }

@@ -103,11 +103,15 @@ fn a_backup_of_redis_cli_is_restored() {
     }
     let (cluster, node, directory) = filled();
     let backup = text(directory.path());
+    // redis-cli lists a range of one slot as `[3300]`.
+    on_all(&cluster, &["SET", "{b}", "kept"]);
+    done(&["reshard", &node, "--to", &cluster.nodes[1].id(), "--range", "3300", "--yes"]);
+    support::eventually("the source has deleted its copy", || keys(&cluster) == 21);
     let (is_ok, printed) = redis_cli(&["--cluster", "backup", &node, backup]);
     assert!(is_ok, "{printed}");
     on_all(&cluster, &["FLUSHALL"]);
     done(&["restore", &node, backup]);
-    assert_eq!(keys(&cluster), 20);
+    assert_eq!(keys(&cluster), 21);
     let is_snapshot = |file: &PathBuf| file.extension().is_some_and(|it| it == "rdb");
     let snapshot = files_in(directory.path()).into_iter().find(is_snapshot).expect("a snapshot");
     fs::remove_file(snapshot).expect("a file");

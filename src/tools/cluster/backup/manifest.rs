@@ -68,8 +68,12 @@ struct RedisCliNode {
     port: u16,
     /// A replica's primary. Replicas have no snapshot in the backup.
     replicate: Option<String>,
-    slots: Option<Vec<(u16, u16)>>,
+    slots: Option<Vec<RedisCliRange>>,
 }
+
+/// A range of slots, which redis-cli writes as `[first,last]` or `[slot]`.
+#[derive(Deserialize)]
+struct RedisCliRange(u16, #[serde(default)] Option<u16>);
 
 /// The files of a backup in any supported format.
 pub(super) struct Listing {
@@ -142,10 +146,11 @@ fn list_ours(directory: &Path, path: &Path) -> Result<Listing, ToolError> {
 
 fn list_redis_cli(directory: &Path, nodes: Vec<RedisCliNode>) -> Listing {
     let file = |RedisCliNode { name, host, port, slots, .. }| {
-        let ranges = slots.unwrap_or(vec![(0, u16::MAX)]).into_iter();
+        let ranges = slots.unwrap_or(vec![RedisCliRange(0, Some(u16::MAX))]).into_iter();
+        let numbers = ranges.flat_map(|RedisCliRange(first, last)| first..=last.unwrap_or(first));
         ListedFile {
             path: directory.join(format!("redis-node-{host}-{port}-{name}.rdb")),
-            slots: ranges.flat_map(|(first, last)| first..=last).filter_map(Slot::new).collect(),
+            slots: numbers.filter_map(Slot::new).collect(),
             stray_slots: Slot::all().collect(),
             entry: None,
         }

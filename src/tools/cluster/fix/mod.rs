@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use self::plan::{Kind, Repair, Strays, one_sided_imports, plan};
+use self::plan::{Kind, Repair, Strays, one_sided_imports, plan, take_back};
 use super::balance::Move;
 use super::failover::Mode;
 use super::few_shards::{self, SINGLE_SHARD};
@@ -106,7 +106,7 @@ pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError>
                 operation.check_interrupt("the next repair")?;
                 let Line { node, what, slots } = line(&topology, repair);
                 operation.record(format!("started: {node} {what} ({slots})"));
-                apply(session, &topology, repair, &options.moving)?;
+                apply(operation, &topology, repair, &options.moving)?;
             }
             if !moves.is_empty() {
                 operation.record("resumed unfinished slot migrations".to_owned());
@@ -136,6 +136,9 @@ fn repairs_and_moves(
         strays.entry(one.to).or_default().remove(&one.slot);
     }
     let mut repairs = plan(topology, &strays, &abandoned, declared_shards(session, topology));
+    if options.give_up_lost {
+        take_back(topology, &mut moves, &mut repairs);
+    }
     repairs.iter_mut().for_each(|repair| repair.slots = repair.slots.without(&unsettled));
     // No node needs to learn of an owner that does not answer, and is about to be replaced.
     let is_moot = |kind| matches!(kind, Kind::Learn(owner) if topology.node(owner).is_none());
@@ -325,6 +328,7 @@ fn line(topology: &Topology, repair: &Repair) -> Line {
         Kind::Claim => "takes unassigned slots".to_owned(),
         Kind::Yield(owner) => format!("gives up its older claim in favour of {}", name(owner)),
         Kind::Learn(owner) => format!("updates their owner to {}", name(owner)),
+        Kind::TakeBack(target) => released::describe_take_back(&name(target)),
         Kind::Close => "clears a leftover MIGRATING or IMPORTING state".to_owned(),
         Kind::Bring(owner) => format!("moves its keys to {}", name(owner)),
         Kind::Delete(owner) => format!("DELETES its keys in the slots of {}", name(owner)),
@@ -343,11 +347,12 @@ fn unlearned(link: &mut Link, owner: NodeId, slots: &SlotSet) -> Result<SlotSet,
 }
 
 fn apply(
-    session: &Session,
+    operation: &Operation<'_>,
     topology: &Topology,
     repair: &Repair,
     moving: &MoveOptions,
 ) -> Result<(), ToolError> {
+    let session = operation.session;
     let address = &topology.node(repair.node).expect("it has answered").me.address;
     let mut link = session.link(address)?;
     let each = |line: &dyn Fn(Slot) -> String| -> Vec<Argv> {
@@ -379,6 +384,7 @@ fn apply(
             let set_owner = |slot| split_args(&format!("CLUSTER SETSLOT {slot} NODE {owner}"));
             unlearned.iter().map(set_owner).collect()
         }
+        Kind::TakeBack(target) => return released::cancel_exports(operation, &mut link, target),
         Kind::Close => each(&|slot| format!("CLUSTER SETSLOT {slot} STABLE")),
         Kind::Delete(_) => each(&|slot| format!("CLUSTER FLUSHSLOT {slot}")),
         Kind::Bring(owner) => {

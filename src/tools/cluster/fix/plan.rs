@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use crate::base::{NodeId, Slot, SlotSet};
 use crate::tools::client::Topology;
+use crate::tools::cluster::balance::Move;
 
 /// For each primary, the number of its keys in each slot that it does not own.
 pub(super) type Strays = BTreeMap<NodeId, BTreeMap<Slot, u64>>;
@@ -29,6 +30,8 @@ pub(super) enum Kind {
     Yield(NodeId),
     /// Learn that this node is the owner.
     Learn(NodeId),
+    /// Cancel the atomic migrations to this lost node.
+    TakeBack(NodeId),
     /// Clear a stale migrating or importing state.
     Close,
     /// Move keys to this owner of their slots.
@@ -96,6 +99,22 @@ pub(super) fn plan(
     // The order of `Kind` puts ownership changes before the repairs that depend on them.
     repairs.sort_by_key(|repair| (repair.kind, repair.node));
     repairs
+}
+
+/// Replaces the moves to lost nodes, which `topology` no longer lists, with repairs that cancel
+/// them. These follow the claims, because a source takes slots back only while it reaches a
+/// majority of the primaries with slots.
+pub(super) fn take_back(topology: &Topology, moves: &mut Vec<Move>, repairs: &mut Vec<Repair>) {
+    let is_lost = |one: &Move| topology.member(one.to).is_none();
+    let mut lost: BTreeMap<(NodeId, NodeId), SlotSet> = BTreeMap::new();
+    for one in moves.iter().filter(|one| is_lost(one)) {
+        lost.entry((one.from, one.to)).or_insert_with(SlotSet::empty).insert(one.slot);
+    }
+    moves.retain(|one| !is_lost(one));
+    for ((node, target), slots) in lost {
+        repairs.push(Repair { kind: Kind::TakeBack(target), node, slots });
+    }
+    repairs.sort_by_key(|repair| (repair.kind, repair.node));
 }
 
 /// Assigns each ownerless slot to the node with most of its keys, else with the fewest slots.

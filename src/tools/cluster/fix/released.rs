@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use super::Line;
 use crate::base::{NodeId, SlotSet};
-use crate::tools::client::{Info, Member, ToolError, Topology, ranges};
+use crate::tools::client::{Info, Job, Link, Member, Poll, ToolError, Topology, ranges};
 use crate::tools::cluster::Session;
 use crate::tools::cluster::operation::{Operation, RUN_AGAIN};
 
@@ -75,16 +75,44 @@ fn claimant<'a>(topology: &'a Topology, source: &Member, slots: &SlotSet) -> Opt
     others.find(|primary| !primary.slots.intersection(slots).is_empty())
 }
 
+pub(super) fn describe_take_back(target: &str) -> String {
+    format!("takes back slots from {target}, WITHOUT the writes that it acknowledged")
+}
+
+/// Cancels a source's migrations to a lost target. Repeats the request until they have ended,
+/// because a source that has granted the slots ignores it before the grant timeout.
+pub(super) fn cancel_exports(
+    operation: &Operation<'_>,
+    source: &mut Link,
+    target: NodeId,
+) -> Result<(), ToolError> {
+    let target = target.to_string();
+    let is_stuck =
+        |job: &Job| job.is_export() && !job.is_over() && job.text("target_node") == target;
+    operation.wait(&format!("the migrations to {target} to end"), || {
+        let Some(job) = Job::list(source)?.into_iter().find(is_stuck) else {
+            return Ok(Poll::Done(()));
+        };
+        let name = job.text("name");
+        match source.ask(&["CLUSTER", "CANCELSLOTMIGRATIONS", &name]) {
+            // The migration has just ended.
+            Err(error) if error.is_reply("ERR No such migration") => {}
+            // Valkey accepts no name, and ends the migration after its own timeout.
+            Err(error) if error.is_reply("ERR wrong number of arguments") => {}
+            reply => drop(reply?),
+        }
+        let reason = "the source waits for its grant timeout".to_owned();
+        Ok(Poll::Pending { progress: 0, reason })
+    })
+}
+
 impl Undecided {
     pub(super) fn lines(&self, topology: &Topology) -> Vec<Line> {
         let line = |(target, slots): &(NodeId, SlotSet)| Line {
             node: self.source.name(),
             what: match claimant(topology, &self.source, slots) {
                 Some(owner) => format!("leaves slots with {}, and deletes its copy", owner.name()),
-                None => format!(
-                    "takes back slots from {}, WITHOUT the writes that it acknowledged",
-                    topology.name(*target)
-                ),
+                None => describe_take_back(&topology.name(*target)),
             },
             slots: ranges::show_short(slots),
         };

@@ -82,9 +82,15 @@ impl KeyMover<'_> {
         owner_id: NodeId,
         slot: Slot,
     ) -> Result<(), ToolError> {
-        self.send(from, &setslot(&[slot], "IMPORTING", owner_id), &[])?;
-        self.move_keys(from, owner, &[slot], None)?;
-        self.send(from, &[split_args(&format!("CLUSTER SETSLOT {slot} STABLE"))], &[])
+        let opened = self.send(from, &setslot(&[slot], "IMPORTING", owner_id), &[]);
+        let moved = opened.and_then(|()| self.move_keys(from, owner, &[slot], None));
+        if moved.is_err() {
+            self.links.forget();
+        }
+        // Close the slot after a failure too. The next run would take an open slot for an
+        // unfinished migration, and move the keys in the opposite direction.
+        let closed = self.send(from, &[split_args(&format!("CLUSTER SETSLOT {slot} STABLE"))], &[]);
+        moved.and(closed)
     }
 
     /// Pipelines commands. Each must succeed, or fail with one of the expected errors.

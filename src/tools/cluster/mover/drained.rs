@@ -1,14 +1,51 @@
-//! Disables failover on drained nodes that will join a shard with `min-replicas-to-ack`.
+//! Safeguards for moves that take all slots from a primary.
 //!
 //! A primary that loses its last slot becomes a replica of the slot's new owner, and so do its
-//! replicas. If they cannot be members there, they could be promoted without shard votes.
+//! replicas. The full sync deletes their stray keys. If they join a shard with
+//! `min-replicas-to-ack` and cannot be members there, they could be promoted without shard votes.
 
 use crate::tools::client::{Info, Member, ToolError, Topology};
 use crate::tools::cluster::balance::Move;
+use crate::tools::cluster::health::stranded;
 use crate::tools::cluster::status;
 use crate::tools::cluster::{Session, show};
 
 const NO_FAILOVER: &str = "cluster-replica-no-failover";
+const REPLICA_MIGRATION: &str = "cluster-allow-replica-migration";
+
+/// Checks the primaries that `moves` will turn into replicas. A node whose keys cannot be counted
+/// causes only a warning.
+///
+/// # Errors
+/// If such a primary has stray keys. No slot has moved then.
+pub(super) fn check_stray_keys(
+    session: &Session,
+    topology: &Topology,
+    moves: &[Move],
+) -> Result<(), ToolError> {
+    let is_drained = |node: &Member| {
+        let leaving = moves.iter().filter(|one| one.from == node.id).count();
+        leaving > 0 && leaving >= node.slots.len() && moves.iter().all(|one| one.to != node.id)
+    };
+    let nodes = topology.nodes.iter().filter(|node| is_drained(&node.me)).cloned().collect();
+    let drained = Topology { nodes, silent: Vec::new() };
+    if drained.nodes.is_empty() {
+        return Ok(());
+    }
+    let mut statuses = status::fetch_all(&drained, &session.login);
+    // The search skips nodes without a status.
+    statuses.retain(|_, status| status.setting(REPLICA_MIGRATION) != Some("no"));
+    for finding in stranded::find(&drained, &statuses, &session.login) {
+        if finding.is_error {
+            return Err(ToolError::Unhealthy(format!(
+                "{}; it would lose these keys with its last slot, so its slots were not moved: {}",
+                finding.what, finding.remedy
+            )));
+        }
+        session.show.say(show::warning(&finding.what));
+    }
+    Ok(())
+}
 
 /// Disables failover on the nodes that `moves` will add to a shard with the durability guarantee,
 /// unless they can be members.
@@ -48,7 +85,7 @@ fn forbid(session: &Session, node: &Member) -> Result<(), ToolError> {
     let mut link = session.link(&node.address)?;
     let settings = status::settings(&mut link, "cluster-*")?;
     let is = |name: &str, value: &str| settings.get(name).is_some_and(|own| own == value);
-    if is(NO_FAILOVER, "yes") || is("cluster-allow-replica-migration", "no") {
+    if is(NO_FAILOVER, "yes") || is(REPLICA_MIGRATION, "no") {
         return Ok(());
     }
     link.ask(&["CONFIG", "SET", NO_FAILOVER, "yes"])?;

@@ -107,6 +107,7 @@ pub(super) fn carry_out(
 ) -> Result<usize, ToolError> {
     let mut links = session.links();
     steps::check_databases(&mut links, topology, moves)?;
+    drained::check_stray_keys(session, topology, moves)?;
     drained::forbid_promotion(session, topology, moves)?;
     steps::close_arrived(&mut links, topology)?;
     // Open slots come first, because a node with an open slot refuses atomic migrations.
