@@ -147,6 +147,9 @@ impl Group {
         while let Some(state) = self.failover.as_ref().map(|failover| failover.state) {
             match state {
                 State::WaitStart => self.wait_for_votes(cx),
+                // A promotion waits for the outcome of a save; see `abort_unsaved`.
+                State::SelectReplica | State::SendPromotion
+                    if (cx.must_save || cx.is_unsaved) && self.must_announce_promotion() => {}
                 State::SelectReplica => self.choose(cx),
                 State::SendPromotion => self.send_promotion(cx),
                 State::WaitPromotion => self.wait_for_promotion(cx),
@@ -198,6 +201,27 @@ impl Group {
     pub fn step_down(&mut self, cx: &mut Context) {
         if self.failover.as_ref().is_some_and(|it| it.chosen.is_none() && !it.is_forced) {
             self.abort(cx, "-failover-abort-not-elected");
+        }
+    }
+
+    /// Whether other sentinels monitor the group. Unless they learn of a promotion, they promote
+    /// another replica, and this sentinel announces only what it has saved.
+    pub fn must_announce_promotion(&self) -> bool {
+        !self.ids(Kind::Sentinel).is_empty()
+    }
+
+    /// Handles a failed save: aborts a failover whose promotion could not be announced.
+    pub fn abort_unsaved(&mut self, cx: &mut Context) {
+        if !self.must_announce_promotion() {
+            return;
+        }
+        let Some(Failover { state, epoch, is_forced, .. }) = self.failover else { return };
+        if matches!(state, State::SelectReplica | State::SendPromotion)
+            || (state == State::WaitStart && is_forced)
+        {
+            self.forced_epoch.take_if(|forced| *forced == epoch);
+            self.abort(cx, "-failover-abort-not-elected");
+            self.let_others_try(cx);
         }
     }
 

@@ -394,7 +394,11 @@ impl Machine {
     pub fn not_saved(&mut self, rest: Vec<Action>) -> Vec<Action> {
         self.cx.is_unsaved = true;
         self.save_again = self.cx.now + SAVE_AGAIN;
-        rest.into_iter().map(without_save).collect()
+        for group in self.groups.values_mut() {
+            group.abort_unsaved(&mut self.cx);
+        }
+        let events = std::mem::take(&mut self.cx.out);
+        rest.into_iter().chain(events).map(without_save).collect()
     }
 }
 

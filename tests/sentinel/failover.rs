@@ -3,6 +3,7 @@
 use support::{Client, Kind, TestSentinel, TestServer, eventually};
 
 use crate::sentinel::group::{Group, is_replica_of};
+use crate::sentinel::guarantee::info;
 
 #[test]
 fn killed_primary_is_replaced_and_returns_as_a_replica() {
@@ -68,4 +69,41 @@ fn sentinel_failover_command_replaces_the_primary() {
     });
     let new = group.named().expect("they agree");
     eventually("the old primary becomes a replica", || is_replica_of(old, new));
+}
+
+#[test]
+fn sentinel_that_cannot_save_promotes_a_replica_only_if_it_is_alone() {
+    for is_alone in [false, true] {
+        let primary = TestServer::start(&["--repl-diskless-sync-delay", "0"]);
+        let port = primary.port();
+        let replica = TestServer::start(&["--replicaof", "127.0.0.1", &port.to_string()]);
+        eventually("the replica is in sync", || info(&replica, "master_link_status") == "up");
+        let lines = format!("sentinel monitor m 127.0.0.1 {port} 1");
+        let _other = (!is_alone).then(|| TestSentinel::start(Kind::Redpoll, &lines));
+        let sentinel = TestSentinel::start(Kind::Redpoll, &lines);
+        let ask = |command: &str| sentinel.client().run(command);
+        eventually("the replica is saved", || sentinel.file().contains("known-replica"));
+        eventually("the other is saved", || is_alone || sentinel.file().contains("known-sentinel"));
+        assert!(ask("SENTINEL FLUSHCONFIG").is_ok());
+
+        // A save cannot replace a directory.
+        let file = sentinel.directory().join("sentinel.conf");
+        std::fs::remove_file(&file).expect("the file is removed");
+        std::fs::create_dir(&file).expect("a directory");
+        if !is_alone {
+            eventually("the command is refused", || {
+                let reply = ask("SENTINEL FAILOVER m");
+                assert!(!reply.is_ok(), "the epoch is not saved");
+                reply.to_string().contains("Failed to save")
+            });
+            eventually("the save is retried", || {
+                sentinel.log().matches("could not save").count() > 1
+            });
+            assert!(!sentinel.log().contains("+selected-slave"));
+            assert!(is_replica_of(replica.port(), port));
+            std::fs::remove_dir(&file).expect("the directory is removed");
+        }
+        eventually("the command is accepted", || ask("SENTINEL FAILOVER m").is_ok());
+        eventually("the replica is promoted", || info(&replica, "role") == "master");
+    }
 }

@@ -85,8 +85,10 @@ impl Machine {
         }
         let group = self.groups.get_mut(&name_text(name)).expect("looked up above");
         group.force_failover(&mut self.cx);
+        // Retry a failed save now, so that one save decides both the reply and the failover.
+        self.cx.must_save |= self.cx.is_unsaved;
         group.advance(&mut self.cx);
-        Ok(Value::ok().into())
+        if group.must_announce_promotion() { saved(Value::ok()) } else { Ok(Value::ok().into()) }
     }
 
     /// SENTINEL CKQUORUM: whether a failover could be authorized if the primary went down.
