@@ -133,6 +133,26 @@ fn primary_starts_without_the_declaration_only_after_it_was_turned_off() {
     eventually("it has the keys", || node.client().run("DBSIZE").to_string() == "(integer) 2");
 }
 
+#[test]
+fn primary_starts_from_an_aof_that_selects_a_flushed_database() {
+    let plain = ["--cluster-enabled", "yes", "--appendonly", "yes"];
+    let mut node = TestServer::start(&[&plain, SINGLE].concat());
+    node.client().check("CLUSTER ADDSLOTSRANGE 0 16383 => +OK");
+    wait_until_up(&[&node]);
+    node.client().check("SET a 1 => +OK\nSELECT 5 => +OK\nSET b 1 => +OK\nFLUSHDB => +OK");
+    node.client().check("CONFIG SET cluster-single-shard no => +OK");
+    eventually("the AOF is rewritten", || {
+        shards::info_number(&node, "aof_rewrite_in_progress") == 0
+    });
+    node.set_directives(&plain);
+    for count in [2, 3] {
+        node.stop();
+        node.restart();
+        wait_until_up(&[&node]);
+        node.client().check(&format!("INCR a => (integer) {count}"));
+    }
+}
+
 #[track_caller]
 fn done(line: &str) -> String {
     let (is_done, output) = tool(line);

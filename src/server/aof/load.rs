@@ -9,12 +9,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use super::dir::{AofDir, AofDirError};
 use super::first;
 use super::output::Output;
+use crate::base::number::parse_i64;
 use crate::base::{Millis, NoRoom};
 use crate::engine::{Replay, ReplayError, unix_time};
 use crate::persist::aof::fingerprint::{Checksum, Fingerprint};
 use crate::persist::aof::position::{Position, Tracker};
 use crate::persist::aof::seal::{self, Ending};
-use crate::persist::aof::{Item, Manifest, ScanError, Scanner};
+use crate::persist::aof::{Item, Manifest, ScanError, Scanner, select};
 use crate::persist::rdb::{Fault, RdbError, file, is_rdb};
 use crate::server::files::data_file;
 use crate::server::memory::budget::LoadBudget;
@@ -268,6 +269,9 @@ impl Loader<'_> {
     ) -> Result<(), LoadError> {
         let shown = || path.display().to_string();
         let mut batch = Vec::with_capacity(2 * RUN_BYTES);
+        // The selected database, if this node lacks it. Its SELECT runs, and fails, only before a
+        // command that uses it: a new file selects the log's latest database, even an empty one.
+        let mut missing_db = None;
         loop {
             let offset = scanner.offset();
             let item = scanner.next_item();
@@ -296,6 +300,17 @@ impl Loader<'_> {
                     let name = arg(0).unwrap_or_default();
                     if !Replay::has_command(name, arg(1)) {
                         return Err(unknown_command(shown(), offset, name, arg(1)));
+                    }
+                    let is = |other: &[u8]| name.eq_ignore_ascii_case(other);
+                    if args.len() == 2 && is(b"SELECT") {
+                        let db = arg(1).and_then(parse_i64).and_then(|db| u8::try_from(db).ok());
+                        let databases = self.server.loadable_databases();
+                        missing_db = db.filter(|&db| usize::from(db) >= databases);
+                        if missing_db.is_some() {
+                            continue;
+                        }
+                    } else if let Some(db) = missing_db.take_if(|_| !is(b"MULTI") && !is(b"EXEC")) {
+                        batch.extend_from_slice(&select(db));
                     }
                     batch.extend_from_slice(bytes);
                 }

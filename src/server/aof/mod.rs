@@ -159,8 +159,10 @@ fn resume(server: &Server, directory: &AofDir, position: Option<Position>, is_co
         return server.notify_member(MemberEvent::Loaded(None));
     };
     let offset = stored.stamp.offset;
+    let db = server.resumable_db(i64::from(db));
+    let is_exact = is_exact && db.is_some();
     let id = if is_exact { stored.stamp.replid } else { ReplId::random(&mut rng) };
-    let db = if usize::from(db) < server.loadable_databases() { db } else { 0 };
+    let db = db.unwrap_or(0);
     let as_replica =
         replication::restore(server, ReplPosition { id, offset, db }, ReplId::random(&mut rng));
     tracing::info!(offset, as_replica, is_exact, "restored the replication ID and offset");

@@ -291,7 +291,7 @@ impl Host for FileHost<'_> {
             "repl-id" => self.repl_position.id = value.parse().ok(),
             "repl-offset" => self.repl_position.offset = value.parse().ok().filter(is_offset),
             "repl-stream-db" => {
-                self.repl_position.db = Some(self.server.stream_db(value.as_bytes()))
+                self.repl_position.db = self.server.resumable_db(value.parse().unwrap_or(0));
             }
             "aof-base" | "aof-preamble" if value != "0" => self.keeps_expired = true,
             _ => {}

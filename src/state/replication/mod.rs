@@ -113,6 +113,16 @@ impl Server {
         db.filter(|&db| usize::from(db) < self.loadable_databases()).unwrap_or(0)
     }
 
+    /// The database in which a data file's stream continues. `None` for a replica that lacks it:
+    /// after a partial resync, its primary could write there without another SELECT.
+    #[must_use]
+    pub fn resumable_db(&self, db: i64) -> Option<u8> {
+        match u8::try_from(db.max(0)) {
+            Ok(db) if usize::from(db) < self.loadable_databases() => Some(db),
+            _ => (!self.replication.is_replica()).then_some(0),
+        }
+    }
+
     /// The number of online redpoll replicas. Only they understand the stream's records about slot
     /// imports.
     #[must_use]

@@ -133,6 +133,19 @@ fn replica_and_restore_name_an_unsupported_key_and_change_nothing() {
 }
 
 #[test]
+fn aof_loads_if_it_only_selects_a_missing_database() {
+    for lines in [
+        &["SET k v", "SELECT 99"][..],
+        &["SELECT 99", "SELECT 0", "SET k v"],
+        &["SELECT 99", "MULTI", "SELECT 0", "SET k v", "EXEC"],
+    ] {
+        let mut server = with_aof(&commands(lines));
+        server.restart();
+        server.client().check("EXISTS k => (integer) 1");
+    }
+}
+
+#[test]
 fn aof_is_refused_if_a_write_is_not_understood() {
     for lines in [
         &["XADD s FUTURE x 1-1 a b"][..],
@@ -141,6 +154,7 @@ fn aof_is_refused_if_a_write_is_not_understood() {
         &["MULTI", "SET k v", "EXPIRE k 100 FUTURE", "EXEC"],
         &["RESTORE k 0 payload-of-a-later-version"],
         &["SELECT 99", "SET k v"],
+        &["SELECT 99", "MULTI", "SET k v", "EXEC"],
     ] {
         let log = refusal(&with_aof(&commands(lines)), &[]);
         assert!(log.contains("does not take such arguments"), "{lines:?}: {log}");
