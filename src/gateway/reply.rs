@@ -88,8 +88,7 @@ impl Reply {
                 // Some parts of the write have succeeded, so reply NOACK. The plain error, such as
                 // OOM, would imply that nothing has changed.
                 Some(error) if may_write && frames.iter().any(|it| it[0] != b'-') => {
-                    out.raw(b"-NOACK Only a part of the request has run. The rest got: ");
-                    out.raw(&error[1..]);
+                    write_partial_failure(error, out);
                 }
                 _ => merge::merge(*how, frames, out),
             },
@@ -102,6 +101,12 @@ impl Reply {
             Reply::Wait { closed_acks: Some(acks) } => merge::at_most(*acks, frames, out),
         }
     }
+}
+
+/// Writes the reply of a request that has changed one node, and got `error` for another.
+pub(super) fn write_partial_failure(error: &[u8], out: &mut Encoder) {
+    out.raw(b"-NOACK Only a part of the request has run. The rest got: ");
+    out.raw(&error[1..]);
 }
 
 fn write_transaction(elements: &[Element], frames: &[Vec<u8>], out: &mut Encoder) {

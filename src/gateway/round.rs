@@ -6,7 +6,8 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use super::reply::Reply;
+use super::merge;
+use super::reply::{Reply, write_partial_failure};
 use crate::base::{Millis, NodeId, Slot};
 use crate::resp::Encoder;
 use crate::state::scripting::scripts::CachedScript;
@@ -168,6 +169,10 @@ pub(super) struct Round {
     pub passed_over: Vec<NodeId>,
     /// The round has sent nothing yet, and waits until this time for the answer to a probe.
     pub probe_end: Option<Millis>,
+    /// The round's single request changes each node that replies OK, even if it writes no keys.
+    pub changes_nodes: bool,
+    /// A part of that request has replied OK. Optional parts count too.
+    has_changed_node: bool,
     requests: Vec<Request>,
     pub parts: Vec<Part>,
     /// The number of requests whose replies are written.
@@ -318,15 +323,24 @@ impl Round {
         if matches!(target, Target::Optional(_))
             && !matches!(reply, Reply::Info { .. } | Reply::Answers(_))
         {
+            self.note_change(frame);
             self.set(index, State::Skipped);
         } else if request == self.written && parts.len() == 1 && matches!(reply, Reply::Relayed) {
             out.raw(frame);
             self.set(index, State::Skipped);
             self.written += 1;
         } else {
+            self.note_change(frame);
             self.set(index, State::Answered(frame.to_vec()));
         }
         self.write_replies(out);
+    }
+
+    #[inline]
+    fn note_change(&mut self, frame: &[u8]) {
+        if self.changes_nodes && frame.starts_with(b"+OK") {
+            self.has_changed_node = true;
+        }
     }
 
     /// Writes a push after the reply of the request `after`.
@@ -361,7 +375,13 @@ impl Round {
             }
         }
         let may_write = parts.first().is_some_and(|part| part.traits.may_write);
-        request.reply.write(&frames, may_write, out);
+        if self.has_changed_node
+            && let Some(error) = merge::error(&frames).filter(|it| !it.starts_with(b"-NOACK"))
+        {
+            write_partial_failure(error, out);
+        } else {
+            request.reply.write(&frames, may_write, out);
+        }
         self.held -= request.pushes.len();
         out.raw(&std::mem::take(&mut request.pushes));
         self.written += 1;

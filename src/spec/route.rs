@@ -77,6 +77,12 @@ pub enum Merge {
 }
 
 impl CommandSpec {
+    /// Whether several nodes run the command for its effect, so that each of them must succeed.
+    #[must_use]
+    pub fn changes_each_node(&self) -> bool {
+        self.tips.contains(&"response_policy:all_succeeded")
+    }
+
     /// The declared route, or the one that follows from the keys, flags and tips. `None` if the
     /// command needs a declared route and has none.
     #[must_use]

@@ -63,6 +63,27 @@ fn logs_and_histograms_cover_the_primaries_that_answer() {
 }
 
 #[test]
+fn request_that_has_changed_some_nodes_gets_noack() {
+    let mut nodes = gateway::primaries(CACHE).nodes;
+    set_node_timeout(3_600_000, &nodes);
+    let mut client = client(&nodes[1]);
+    client.check("DBSIZE => 0");
+    nodes[2].kill();
+    eventually("the shard is out", || {
+        client = gateway::client(&nodes[1]);
+        client.try_call(&["DBSIZE"]).is_ok_and(|reply| reply.is_error_of("LOADING"))
+    });
+    client.check(
+        "SLOWLOG RESET => -NOACK
+         COMMANDLOG RESET slow => -NOACK
+         SCRIPT FLUSH => -NOACK
+         MEMORY PURGE => -NOACK
+         RANDOMKEY => -LOADING
+         PUBSUB SHARDCHANNELS => -LOADING",
+    );
+}
+
+#[test]
 fn connection_closes_when_only_its_gateway_cannot_use_a_primary() {
     let nodes = gateway::primaries(CACHE).nodes;
     set_node_timeout(3_600_000, &nodes);

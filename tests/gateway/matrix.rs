@@ -213,6 +213,9 @@ fn replica_of_a_dead_single_shard_serves_the_requests_that_need_no_shard() {
     client.check("ROLE => master\nMULTI => +\nPUBLISH news 1 => +\nEXEC => [(integer) 0]");
     send(&mut client, "PUBLISH news 1\nSET a 1\nPUBLISH news 2\nEVAL return(1) 0");
     client.check("=> (integer) 0\n=> -LOADING\n=> (integer) 0\n=> -LOADING");
+    // The replica has flushed its own scripts.
+    client.check("SCRIPT FLUSH => -NOACK\nMULTI => +\nSCRIPT FLUSH => +\nEXEC => -NOACK");
+    client.check("SCRIPT FLUSH nonsense => -LOADING\nSLOWLOG RESET => -LOADING");
 }
 
 #[test]

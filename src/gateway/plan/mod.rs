@@ -174,6 +174,9 @@ impl<'p> Planner<'p, '_> {
                 let mut shards = shards(&self.layout.primaries);
                 let start = self.cx.rng.index(shards.len());
                 shards.rotate_left(start);
+                if self.round.admits(Kind::Barrier) {
+                    self.round.changes_nodes = spec.changes_each_node();
+                }
                 self.fan_out(call, Kind::Barrier, Reply::Merged(merge), shards)
             }
             Route::ChannelOwners(merge) => self.ask_channel_owners(call, merge),

@@ -35,8 +35,11 @@ impl Planner<'_, '_> {
         let targets = shards(&self.layout.live).into_iter();
         let mut parts: Vec<_> = targets.map(|it| (it, Payload::Request(call.index))).collect();
         if is_script_flush(call.command) {
-            parts.extend(self.flushes_of_other_nodes());
+            // Send the client's own request, so that all nodes reject invalid arguments.
+            let others = self.flushes_of_other_nodes().into_iter();
+            parts.extend(others.map(|(target, _)| (target, Payload::Request(call.index))));
         }
+        self.round.changes_nodes = call.command.spec.changes_each_node();
         self.add((Kind::Barrier, call.command.flags), Reply::Merged(merge), parts)
     }
 

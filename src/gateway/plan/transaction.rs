@@ -217,6 +217,7 @@ impl Planner<'_, '_> {
             self.modes.transaction = Some(transaction);
             return Planned::Later;
         }
+        self.round.changes_nodes = transaction.flushes_scripts;
         let flushes =
             if transaction.flushes_scripts { self.flushes_of_other_nodes() } else { Vec::new() };
         let without_slot = transaction.without_slot;
