@@ -1,13 +1,15 @@
 //! The checks that JSON documents and Bloom filters share: may a command create one, and does it
 //! fit?
 
+use std::sync::atomic::Ordering;
+
 use super::Ctx;
 use crate::base::Millis;
 use crate::config::Settings;
 use crate::config::table::MaxmemoryPolicy;
 use crate::replication::old_replicas::ReplicaName;
 use crate::spec::{CmdError, CmdResult};
-use crate::state::Server;
+use crate::state::{ClientFlags, Server};
 use crate::types::census::Counted;
 
 /// Outside a cluster, a replica counts as gone this long after its link has closed.
@@ -52,6 +54,8 @@ impl Ctx<'_> {
 pub(super) struct Room<'a> {
     server: &'a Server,
     settings: &'a Settings,
+    /// The used memory that holds the request, and is freed after the command.
+    request_bytes: u64,
     /// The command has succeeded on another node, so it must succeed here too.
     pub is_unlimited: bool,
 }
@@ -59,7 +63,16 @@ pub(super) struct Room<'a> {
 impl<'a> Room<'a> {
     #[inline]
     pub fn of(cx: &Ctx<'a>) -> Room<'a> {
-        Room { server: cx.server, settings: cx.settings, is_unlimited: cx.client.carries_dataset() }
+        let shared = &cx.client.shared;
+        // A gateway's large requests are exempt, so the used memory omits them.
+        let is_exempt = cx.client.flags.contains(ClientFlags::GATEWAY) && !shared.is_gateway_link();
+        let bytes = if is_exempt { 0 } else { shared.query_capacity.load(Ordering::Relaxed) };
+        Room {
+            server: cx.server,
+            settings: cx.settings,
+            request_bytes: bytes,
+            is_unlimited: cx.client.carries_dataset(),
+        }
     }
 
     /// Checks that a value may grow by `added` bytes to `total`.
@@ -86,7 +99,8 @@ impl<'a> Room<'a> {
         let memory = self.server.memory.load();
         let is_limit =
             settings.maxmemory > 0 && settings.maxmemory_policy == MaxmemoryPolicy::NoEviction;
-        let used = memory.allocated.saturating_sub(memory.not_counted);
+        // Unlike the sample, the accounting includes the latest batches.
+        let used = self.server.keyspace.accounting().used().saturating_sub(self.request_bytes);
         !self.server.can_never_fit(total, settings.maxmemory)
             && (!is_limit || used + added <= settings.maxmemory)
             && settings.memory_base.cgroup_limit.is_none_or(|limit| memory.rss + added <= limit)

@@ -197,3 +197,24 @@ fn acl_categories_follow_those_of_redis() {
     expected.extend(["json", "bloom"].map(|name| Value::Bulk(name.into())));
     assert_eq!(found, expected);
 }
+
+#[test]
+fn filter_must_fit_next_to_one_that_was_just_created() {
+    let server = TestServer::start(&["--maxmemory", "64mb"]);
+    server.client().check("BF.RESERVE a 0.01 28000000 => +OK\nBF.RESERVE b 0.01 28000000 => -OOM");
+}
+
+#[test]
+fn merge_is_limited_by_the_size_of_its_result() {
+    let server = TestServer::start(&["--proto-max-bulk-len", "1mb"]);
+    let mut client = server.client();
+    // A document with this one member is exactly at the limit.
+    let text = format!(r#""{}""#, "x".repeat((1 << 20) - r#"{"a":""}"#.len()));
+    let document = format!(r#"{{"a":{text}}}"#);
+    let mut merge = |path: &str, patch: &str| client.call(&["JSON.MERGE", "k", path, patch]);
+    assert!(merge("$", &document).is_ok());
+    assert!(merge("$.a", &text).is_ok());
+    assert!(merge("$", &document).is_ok());
+    assert!(merge("$", r#"{"b":1}"#).is_error());
+    assert!(merge("$", r#"{"b":1,"a":null}"#).is_ok());
+}

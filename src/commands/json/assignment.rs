@@ -4,7 +4,7 @@ use super::array::OUT_OF_RANGE;
 use super::edit::Edit;
 use super::remove::outermost;
 use crate::spec::{CmdError, CmdResult};
-use crate::types::json::{Json, JsonType, Location, Node, Path};
+use crate::types::json::{Json, JsonType, Location, Match, Node, Path};
 
 const INDEFINITE: CmdError =
     CmdError::text("ERR only a path of single names and indexes can add a member");
@@ -60,19 +60,46 @@ pub(super) fn assign(
         (_, true) => return add_member(root, edit, path, value),
         (_, false) => {}
     }
-    for found in &matches {
-        let replaced_len = if mode == Mode::Merge { 0 } else { found.value.text_len() };
-        edit.admit(value, found.location.len(), value.text().len().saturating_sub(replaced_len))?;
-    }
     if mode == Mode::Merge {
+        admit_merge(edit, &matches, value)?;
         let locations: Vec<_> = matches.into_iter().map(|it| it.location).collect();
         root.visit(&locations, |_, node| node.merge(value.value()));
         return Ok(Some(Undo::Restore(Vec::new(), Vec::new())));
+    }
+    for found in &matches {
+        let added_len = value.text().len().saturating_sub(found.value.text_len());
+        edit.admit(value, found.location.len(), added_len)?;
     }
     let locations = outermost(matches);
     let mut values: Vec<_> = locations.iter().map(|_| Node::new(value.value())).collect();
     root.visit(&locations, |index, node| std::mem::swap(node, &mut values[index]));
     Ok(Some(Undo::Restore(locations, values)))
+}
+
+/// Checks that the patch may be merged into all matches. A merge adds at most the patch's length,
+/// so the results are measured only if that much does not fit.
+fn admit_merge(edit: &mut Edit<'_>, matches: &[Match<'_>], patch: &Json<'_>) -> CmdResult<()> {
+    let patch_len = patch.text().len();
+    let is_measured =
+        !edit.has_room_for(patch_len.saturating_mul(matches.len())) && !has_overlap(matches);
+    for found in matches {
+        let added_len = if is_measured {
+            // A patch of nulls adds nothing, but its length must still bound the work.
+            let len = found.value.merged_len(patch.value()).max(patch_len);
+            len.saturating_sub(found.value.text_len())
+        } else {
+            patch_len
+        };
+        edit.admit(patch, found.location.len(), added_len)?;
+    }
+    Ok(())
+}
+
+/// Whether a match repeats or contains another, so that one merge changes the target of another.
+fn has_overlap(matches: &[Match<'_>]) -> bool {
+    let mut locations: Vec<&[u32]> = matches.iter().map(|it| &it.location[..]).collect();
+    locations.sort_unstable();
+    locations.windows(2).any(|pair| pair[1].starts_with(pair[0]))
 }
 
 fn add_member(

@@ -52,6 +52,12 @@ impl<'a> Edit<'a> {
         Ok(selected?.0)
     }
 
+    /// Whether [`Edit::grow`] would accept `len` more bytes.
+    pub fn has_room_for(&self, len: usize) -> bool {
+        let added_len = self.added_len.saturating_add(len);
+        self.room.check(self.document_len.saturating_add(added_len), added_len).is_ok()
+    }
+
     /// Counts `len` more bytes of text.
     #[inline]
     pub fn grow(&mut self, len: usize) -> CmdResult<()> {

@@ -1,6 +1,7 @@
 //! A borrowed value, which is minimal text or a container that was split into its children.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 
 use super::Number;
 use super::container::{self, Container};
@@ -98,6 +99,34 @@ impl<'a> JsonRef<'a> {
             JsonRef::Text(text) => text.len(),
             JsonRef::Container(container) => container.text_len(),
         }
+    }
+
+    /// The length of the minimal text after [`Node::merge`](super::Node::merge) with `patch`.
+    #[must_use]
+    pub fn merged_len(self, patch: JsonRef<'_>) -> usize {
+        if patch.kind() != JsonType::Object {
+            return patch.text_len();
+        }
+        let member_len = |name: &[u8], value_len: usize| name.len() + value_len + r#""":,"#.len();
+        let patched_len = |name: &[u8], old: JsonRef<'_>, change: JsonRef<'_>| match change.kind() {
+            JsonType::Null => 0,
+            _ => member_len(name, old.merged_len(change)),
+        };
+        let mut changes: BTreeMap<&[u8], JsonRef<'_>> = patch.children().collect();
+        // The closing brace takes the place of the last member's comma.
+        let mut len = "{".len();
+        if self.kind() == JsonType::Object {
+            for (name, old) in self.children() {
+                len += match changes.remove(name) {
+                    Some(change) => patched_len(name, old, change),
+                    None => member_len(name, old.text_len()),
+                };
+            }
+        }
+        for (name, change) in changes {
+            len += patched_len(name, JsonRef::Text(b"null"), change);
+        }
+        len.max("{}".len())
     }
 
     /// The bytes that a search for a child may have to scan. A container has chunks of text.
