@@ -43,6 +43,12 @@ impl Requests {
         self.batch.wire_len(self.next + index)
     }
 
+    /// The bytes of the parsed requests' big arguments.
+    #[inline]
+    pub fn big_bytes(&self) -> usize {
+        self.batch.big_bytes()
+    }
+
     /// The memory of the requests.
     #[inline]
     pub fn holding(&self) -> Holding {

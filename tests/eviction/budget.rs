@@ -135,3 +135,19 @@ fn value_that_can_never_fit_evicts_nothing() {
     assert_eq!(info_number(&server, "evicted_keys"), 0);
     assert!(client.call(&["SET", "k", &huge[..10 << 20]]).is_ok(), "this one displaces keys");
 }
+
+#[test]
+fn waiting_value_that_can_never_fit_evicts_nothing() {
+    let server = TestServer::start(&["--maxmemory", "16mb", "--maxmemory-policy", "allkeys-lru"]);
+    let mut client = server.client();
+    client.check("SET kept v => +OK\nCLIENT PAUSE 3600000 WRITE => +OK");
+    client.send(&encode(&["SET", "k", &"v".repeat(17 << 20)])).expect("sent");
+    eventually("the request waits", || info_number(&server, "blocked_clients") == 1);
+    let since = std::time::Instant::now();
+    eventually("later samples exempt the request", || {
+        info_number(&server, "mem_not_counted_for_evict") > 15 * MIB
+            && since.elapsed().as_millis() > 100
+    });
+    server.client().check("CLIENT UNPAUSE => +OK");
+    client.check("=> OOM\nEXISTS kept => 1");
+}

@@ -129,6 +129,29 @@ fn held_replies_of_many_clients_keep_to_the_budget_and_evict_no_key() {
 }
 
 #[test]
+fn value_that_can_never_fit_evicts_nothing_through_its_owners_gateway() {
+    let own = ["--maxmemory", "16mb", "--maxmemory-policy", "allkeys-lru", "--worker-threads", "2"];
+    let nodes = gateway::primaries(&own).nodes;
+    let mut client = client(&nodes[0]);
+    client.check("SET {b}kept 1 => +OK");
+    let mut watchers = [nodes[0].client(), nodes[0].client()];
+    let request = support::encode(&["SET", "b", &"v".repeat(40_000_000)]);
+    // INFO samples the allocator. One watcher should be on another worker than the client.
+    for watcher in &mut watchers {
+        std::thread::scope(|scope| {
+            let writer = scope.spawn(|| {
+                client.send(&request).expect("sent");
+                client.check("=> OOM");
+            });
+            while !writer.is_finished() {
+                assert!(!watcher.run("INFO memory").is_error());
+            }
+        });
+    }
+    assert_eq!(number(&nodes[0], "evicted_keys"), 0);
+}
+
+#[test]
 fn forwarded_value_evicts_no_key_on_the_gateways_node() {
     let nodes = gateway::primaries(&["--maxmemory-policy", "allkeys-lru"]).nodes;
     let mut client = client(&nodes[0]);

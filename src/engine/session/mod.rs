@@ -86,6 +86,13 @@ impl Session {
         &mut self.requests.parser
     }
 
+    /// The bytes of the big arguments that have left the parser, and whose requests wait to run.
+    #[inline]
+    #[must_use]
+    pub fn parsed_big_bytes(&self) -> usize {
+        self.requests.big_bytes()
+    }
+
     /// The output that has not been sent yet.
     #[inline]
     pub fn out(&mut self) -> &mut Encoder {

@@ -236,6 +236,14 @@ impl Parser {
         self.capacity() + len.saturating_sub(self.big.capacity())
     }
 
+    /// The most that the next reservation for the arriving big argument adds to the capacity.
+    #[inline]
+    #[must_use]
+    pub fn next_growth(&self) -> usize {
+        let Stage::Big { len, .. } = self.stage else { return 0 };
+        earned_capacity(self.big.capacity(), len).saturating_sub(self.big.capacity())
+    }
+
     /// [`Parser::buffered`], and the complete big arguments of the request that is arriving.
     #[inline]
     #[must_use]
@@ -506,6 +514,11 @@ impl Parser {
     }
 }
 
+/// The capacity for a big argument of `len` bytes, of which `received` have arrived.
+fn earned_capacity(received: usize, len: usize) -> usize {
+    received.max(BIG_ARG).saturating_mul(RESERVE_FACTOR).min(len)
+}
+
 /// Reserves memory for a big argument of `len` bytes, in proportion to the bytes received.
 ///
 /// If that much cannot be allocated, it reserves only `BIG_ARG` more bytes.
@@ -513,7 +526,7 @@ fn reserve_big(big: &mut Vec<u8>, len: usize) {
     if big.len() < big.capacity() {
         return;
     }
-    let earned = big.len().max(BIG_ARG).saturating_mul(RESERVE_FACTOR).min(len);
+    let earned = earned_capacity(big.len(), len);
     if big.try_reserve_exact(earned - big.len()).is_err() {
         big.reserve(BIG_ARG);
     }

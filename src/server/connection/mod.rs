@@ -58,6 +58,8 @@ const ALARM_MAX: Duration = Duration::from_secs(3600);
 struct Relayed {
     input: usize,
     input_capacity: usize,
+    /// The most that the next read adds to `input_capacity` for a big argument.
+    input_growth: usize,
     /// Replies that are incomplete, or wait for an earlier one.
     output: usize,
     /// The part of `output` that waits for an earlier reply.

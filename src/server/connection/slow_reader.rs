@@ -12,11 +12,13 @@
 //! One large reply therefore never closes a connection.
 //!
 //! Large requests that a gateway forwards are exempt in the same way, so that they evict no keys on
-//! the gateway's node. So are requests that can never fit, which get OOM.
+//! the gateway's node. So are requests that can never fit, which get OOM. The memory that
+//! such a request takes next is exempt in advance, because other threads sample the allocator
+//! before the connection can report it.
 
 use std::sync::atomic::Ordering;
 
-use super::{Connection, LARGE_OUTPUT, USUAL_INPUT};
+use super::{Connection, LARGE_OUTPUT, Relayed, USUAL_INPUT};
 use crate::base::Millis;
 use crate::engine::Progress;
 use crate::state::ClientFlags;
@@ -26,11 +28,16 @@ use crate::state::metrics::memory::{OutputShare, has_output_allowance, output_al
 /// as much as the allowance during [`BURST`].
 const GROWTH_MAX: u64 = 1 << 20;
 const BURST: Millis = Millis(1000);
+/// A gateway copies a request up to this many times in one turn: into its parts, a link's output,
+/// the home session's input, and that session's arguments.
+const FORWARDED_COPIES: usize = 4;
 
 /// The state of a connection that has unsent output.
 #[derive(Debug)]
 pub(super) struct Unsent {
     share: OutputShare,
+    /// What the exempt requests may allocate before the next report.
+    expected: OutputShare,
     /// Since when the allowance has been exceeded, and the connection's least output since then.
     exceeded: Option<(Millis, u64)>,
 }
@@ -47,26 +54,40 @@ impl Connection {
         let built = self.session.out().len() + self.relayed.output;
         let built = Some(built).filter(|&bytes| bytes >= LARGE_OUTPUT);
         let output = self.retained() + built.unwrap_or(0);
-        let forwarded = match self.relayed.input_capacity {
-            bytes if bytes > 2 * USUAL_INPUT => bytes + self.session.parser().capacity(),
-            _ if self.has_oversized_request() => self.session.parser().capacity(),
-            _ => 0,
-        };
+        let (forwarded, expected) = self.exempt_input();
         if output + forwarded == 0 {
             return self.unsent.take().is_some();
         }
         let unsent = self.unsent.get_or_insert_with(|| {
-            let share = self.context.worker.borrow().server.memory.output_share();
-            Box::new(Unsent { share, exceeded: None })
+            let worker = self.context.worker.borrow();
+            let share = worker.server.memory.output_share();
+            let expected = worker.server.memory.expected_input_share();
+            Box::new(Unsent { share, expected, exceeded: None })
         });
         let input = self.session.parser().buffered() + self.relayed.input;
         unsent.share.set((output + input.min(output).max(forwarded)) as u64);
+        unsent.expected.set(expected as u64);
         true
+    }
+
+    /// The bytes of the exempt requests, and the bytes that they may allocate next.
+    #[inline]
+    fn exempt_input(&mut self) -> (usize, usize) {
+        let Relayed { input_capacity, input_growth, .. } = self.relayed;
+        if input_capacity > 2 * USUAL_INPUT {
+            let held = input_capacity + self.session.parser().capacity();
+            (held, input_growth + FORWARDED_COPIES * input_capacity)
+        } else if self.has_oversized_request() {
+            let held = self.session.parsed_big_bytes() + self.session.parser().capacity();
+            (held, self.session.parser().next_growth())
+        } else {
+            (0, 0)
+        }
     }
 
     #[inline]
     fn has_oversized_request(&mut self) -> bool {
-        let bytes = self.session.parser().announced_capacity();
+        let bytes = self.session.parsed_big_bytes() + self.session.parser().announced_capacity();
         bytes > USUAL_INPUT && {
             let mut worker = self.context.worker.borrow_mut();
             let (server, settings, _) = worker.parts();

@@ -37,10 +37,11 @@ impl Exempt {
         let cells = server.keyspace.spare_cell_bytes();
         // Unsent output may share its values with the dataset, or fill only half of its buffers.
         let output = 2 * server.memory.unsent_output();
+        let input = 2 * server.memory.expected_input();
         Exempt {
             min: log.start() + interpreters + cells,
             // The extra quarter allows for the allocator rounding Lua's blocks up.
-            max: log.end() + interpreters + interpreters / 4 + departing + cells + output,
+            max: log.end() + interpreters + interpreters / 4 + departing + cells + output + input,
             is_open_ended: server.memory.has_snapshot()
                 || server.scripts.any_has_run_for(LONG_RUN, now)
                 || server.stats.workers().iter().any(|it| it.is_in_batch_since(now - LONG_RUN)),

@@ -47,8 +47,9 @@ pub struct MemorySampler {
     corrector: Mutex<Corrector>,
     /// Each snapshot that still holds memory has a clone.
     snapshots: Arc<()>,
-    /// The sum of all [`OutputShare`]s.
+    /// The sum of the connections' [`OutputShare`]s of unsent output.
     unsent_output: Arc<CachePadded<AtomicU64>>,
+    expected_input: Arc<CachePadded<AtomicU64>>,
     /// Refreshes all memory sizes of a sample. Unset if no such query is available.
     probe: OnceLock<fn(Resources) -> Resources>,
     read_at: AtomicU64,
@@ -105,7 +106,7 @@ impl Server {
     }
 }
 
-/// One connection's part of the unsent output, until this is dropped.
+/// One connection's part of the unsent output or of the expected input, until this is dropped.
 #[derive(Debug)]
 pub struct OutputShare {
     total: Arc<CachePadded<AtomicU64>>,
@@ -187,7 +188,19 @@ impl MemorySampler {
         self.unsent_output.load(Ordering::Relaxed)
     }
 
+    /// An empty share of the bytes that exempt requests may allocate before their connections next
+    /// report. Those bytes are exempt too, but do not count toward the output allowance.
+    #[must_use]
+    pub fn expected_input_share(&self) -> OutputShare {
+        OutputShare { total: Arc::clone(&self.expected_input), bytes: 0 }
+    }
+
+    pub(super) fn expected_input(&self) -> u64 {
+        self.expected_input.load(Ordering::Relaxed)
+    }
+
     pub(in crate::state) fn find_leaks(&self, leaks: &mut Leaks) {
+        leaks.expect_zero(Resource::Budget, "bytes of expected input", self.expected_input());
         leaks.expect_zero(Resource::Budget, "bytes of unsent output", self.unsent_output());
         leaks.expect_zero(Resource::Budget, "exempt snapshots", self.has_snapshot());
     }

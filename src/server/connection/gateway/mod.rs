@@ -271,6 +271,7 @@ impl Gateway {
         home.relayed = Relayed {
             input: router.parser.buffered(),
             input_capacity,
+            input_growth: router.parser.next_growth(),
             output,
             behind: router.bytes_behind_oldest(),
         };
