@@ -134,7 +134,6 @@ impl Ctx<'_> {
     #[cold]
     pub fn count_error(&self, error: &CmdError) {
         self.server.stats.count_error(self.lane, &error.to_string());
-        self.stats.errors.add(1);
     }
 }
 

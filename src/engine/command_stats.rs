@@ -21,6 +21,8 @@ pub(super) struct DeferredCommand {
     request: OwnedRequest,
     command: &'static Registered,
     started_at: Instant,
+    /// The errors that the control plane has replied with. A transaction can get several.
+    pub errors: Vec<String>,
 }
 
 impl DeferredCommand {
@@ -28,13 +30,14 @@ impl DeferredCommand {
     pub(super) fn of(step: &Step<'_>, started_at: Instant) -> Option<Box<DeferredCommand>> {
         let request = step.request.into();
         let command = step.command?;
-        Some(Box::new(DeferredCommand { request, command, started_at }))
+        Some(Box::new(DeferredCommand { request, command, started_at, errors: Vec::new() }))
     }
 
     /// Records the command's statistics, now that its reply has arrived.
     pub(super) fn record(&self, worker: &mut Worker, client: &ClientShared) {
         let took = worker.clock.read() - self.started_at;
         worker.account(client).command(self.command, self.request.as_raw(), took);
+        self.errors.iter().for_each(|error| worker.count_error(error));
     }
 }
 

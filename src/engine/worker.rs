@@ -12,6 +12,8 @@ use crate::base::Rng;
 use crate::cluster::ClusterView;
 use crate::commands::{CommandRecorder, Table};
 use crate::config::Settings;
+use crate::resp::Encoder;
+use crate::spec::CmdError;
 use crate::state::conditions::Condition;
 use crate::state::{ClientShared, Server};
 
@@ -101,6 +103,19 @@ impl Worker {
         let now = self.clock.time().0;
         let (_, WorkerRefs { lane, server, settings, .. }) = self.lend();
         CommandRecorder { server, settings, stats: server.stats.worker(lane), now, client }
+    }
+
+    /// Counts an error reply that is written outside a batch, at the end of a wait.
+    #[cold]
+    pub(super) fn count_error(&self, text: &str) {
+        self.server.stats.count_error(self.index, text);
+    }
+
+    /// Writes an error reply outside a batch, and counts it.
+    #[cold]
+    pub(super) fn write_error(&self, out: &mut Encoder, error: &CmdError) {
+        self.count_error(&error.to_string());
+        out.error(error.wire());
     }
 
     /// Updates a connection's memory usage, and evicts clients if `maxmemory-clients` is exceeded.

@@ -60,6 +60,5 @@ impl Context<'_> {
     fn count_error(&self, text: &str) {
         let worker = self.client.shared.worker();
         self.server.stats.count_error(worker, text);
-        self.server.stats.worker(worker).errors.add(1);
     }
 }

@@ -214,3 +214,29 @@ fn write_without_replicas_times_out_with_noack() {
     assert!(refused.is_error_of("NOACK"), "{refused}");
     assert_eq!(client.run("GET a").text(), "2", "it was applied");
 }
+
+#[test]
+fn errors_that_end_a_wait_are_counted() {
+    let server =
+        TestServer::start(&["--min-replicas-to-ack", "1", "--min-replicas-ack-timeout", "10"]);
+    let mut client = server.client();
+    assert!(client.run("CONFIG RESETSTAT").is_ok());
+    assert!(client.run("SET a 1").is_error_of("NOACK"));
+    assert!(client.run("CONFIG REWRITE").is_error_of("ERR"), "the server has no file");
+    for command in ["BLPOP list 0", "WAIT 1 0"] {
+        let mut blocked = server.client();
+        let unblock = format!("CLIENT UNBLOCK {} ERROR", blocked.run("CLIENT ID").int());
+        let reply = std::thread::spawn(move || blocked.run(command));
+        eventually("the client is unblocked", || client.run(&unblock).int() == 1);
+        assert!(reply.join().expect("a reply").is_error_of("UNBLOCKED"));
+    }
+    let info = client.run("INFO stats errorstats").text();
+    for line in [
+        "errorstat_NOACK:count=1",
+        "errorstat_ERR:count=1",
+        "errorstat_UNBLOCKED:count=2",
+        "total_error_replies:4",
+    ] {
+        assert!(info.lines().any(|it| it == line), "{line}: {info}");
+    }
+}

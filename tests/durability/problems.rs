@@ -19,6 +19,21 @@ fn wait_for_check(node: &TestServer, code: i32, text: &str) {
 }
 
 #[test]
+fn standalone_primary_reports_missing_replicas_without_a_sentinel() {
+    let directives = ["--repl-diskless-sync-delay", "0", "--min-replicas-to-ack", "1"];
+    let [primary, mut replica] = [(); 2].map(|()| TestServer::start(&directives));
+    wait_for(&primary, "shard_problem", "too-few-replicas");
+    eventually_ok(&replica, &format!("REPLICAOF 127.0.0.1 {}", primary.port()));
+    wait_for(&primary, "shard_problem", "sentinels-unsupported");
+    let lines = format!("sentinel monitor m 127.0.0.1 {} 1", primary.port());
+    let mut sentinel = TestSentinel::start(Kind::Redpoll, &lines);
+    wait_for(&primary, "shard_problem", "none");
+    sentinel.kill();
+    replica.kill();
+    wait_for(&primary, "shard_problem", "no-write-quorum");
+}
+
+#[test]
 fn replica_reports_a_primary_without_the_guarantee() {
     let shard = [voter_directives(), member_directives(&[])].map(start);
     let cluster = Cluster::join(shard.into(), (0..2).map(|_| start(voter_directives())).collect());

@@ -96,7 +96,6 @@ pub(super) fn run(
     flags.set(ScriptFlags::NO_WRITES, program.only_reads || flags.contains(ScriptFlags::NO_WRITES));
     let on_error = &mut |text: &[u8]| {
         server.stats.count_error(lane, &String::from_utf8_lossy(text));
-        stats.errors.add(1);
     };
     // Keep the client's replies separate from the replies to the script's commands.
     let mut out = std::mem::take(cx.out);

@@ -95,7 +95,12 @@ impl Session {
             let mark = self.out.mark();
             match answer {
                 Ok(value) => self.out.value(&value),
-                Err(error) => self.out.error(error.wire()),
+                Err(error) => {
+                    self.out.error(error.wire());
+                    if let Some(command) = &mut self.deferred_command {
+                        command.errors.push(error.to_string());
+                    }
+                }
             }
             self.drop_unwanted_reply(mark);
             answer = match self.placeholders.close(&mut self.out) {

@@ -85,7 +85,7 @@ impl Session {
         let mark = self.out.mark();
         match outcome {
             Ok(reply) => reply.encode(&mut self.out),
-            Err(error) => self.out.error(error.wire()),
+            Err(error) => worker.write_error(&mut self.out, &error),
         }
         self.drop_unwanted_reply(mark);
         self.deferred_replies = reason.map(|reason| wait.defer(reason, None, (&self.out, mark)));
@@ -104,12 +104,13 @@ impl Session {
                 wait.need = need;
                 durability.enter(need, &self.client.shared, wait.ticket);
             }
-            Next::Ends(end) => self.end_durability_wait(refs.server, end, wakeup),
+            Next::Ends(end) => self.end_durability_wait(worker, end, wakeup),
         }
         self.wait.is_some()
     }
 
-    fn end_durability_wait(&mut self, server: &Server, end: End, wakeup: Option<Wakeup>) {
+    fn end_durability_wait(&mut self, worker: &Worker, end: End, wakeup: Option<Wakeup>) {
+        let server = &worker.server;
         let Some(Wait::Durability(wait)) = self.wait.take() else { return };
         let durability = &server.durability;
         if wakeup != Some(Wakeup::Durable) {
@@ -133,7 +134,7 @@ impl Session {
             // The gateway pipelines nothing after WAIT, so no later request needs refusing.
             return self.out.refusal(b"TRYAGAIN The node has become a replica", b"", None);
         }
-        wait.finish(end, durability, &mut self.out);
+        wait.finish(end, worker, &mut self.out);
         if reports {
             // An import gets no replies, so only the closed link tells its source of the failure.
             if wakeup == Some(Wakeup::Demoted) || self.client.flags.contains(ClientFlags::IMPORTS) {

@@ -13,6 +13,7 @@ use crate::base::Millis;
 use crate::commands::{AOF_DISABLED, Report};
 use crate::config::Settings;
 use crate::config::table::Fsync;
+use crate::engine::worker::Worker;
 use crate::resp::Encoder;
 use crate::spec::CmdError;
 use crate::state::Server;
@@ -129,12 +130,16 @@ impl DurabilityWait {
     }
 
     /// Writes the replies at the end of the wait.
-    pub fn finish(self, end: End, durability: &Durability, out: &mut Encoder) {
+    pub fn finish(self, end: End, worker: &Worker, out: &mut Encoder) {
+        let durability = &worker.server.durability;
         match (self.outcome, end) {
-            (Outcome::Report(_), End::Failed(error)) => out.error(error.wire()),
+            (Outcome::Report(_), End::Failed(error)) => worker.write_error(out, &error),
+            (Outcome::Report(Report::ControlRequest(_)), _) => {
+                worker.write_error(out, &CmdError::FewReplicas);
+            }
             (Outcome::Report(report), _) => report.write(out, durability, self.need.position),
             (Outcome::Release(_), End::Met) => {}
-            (Outcome::Release(replies), _) => replies.refuse(out),
+            (Outcome::Release(replies), _) => replies.refuse(out, worker),
         }
     }
 }

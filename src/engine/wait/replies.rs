@@ -2,6 +2,7 @@
 
 use smallvec::SmallVec;
 
+use crate::engine::worker::Worker;
 use crate::replication::WritePosition;
 use crate::resp::{Encoder, Mark};
 use crate::state::replication::durability::Tenure;
@@ -120,8 +121,8 @@ impl Replies {
         self.reasons |= next.reasons;
     }
 
-    /// Replaces the replies that depend on replicas with their errors.
-    pub fn refuse(self, out: &mut Encoder) {
+    /// Replaces the replies that depend on replicas with their errors, and counts those.
+    pub fn refuse(self, out: &mut Encoder, worker: &Worker) {
         let rest = self.end.map(|end| out.split_off(end));
         let mut parts: Vec<(Encoder, Option<Reason>)> = Vec::new();
         for start in self.starts.into_iter().rev() {
@@ -134,7 +135,10 @@ impl Replies {
                 Some(reason @ (Reason::Redirect | Reason::Timeout)) if out.serves_gateway() => {
                     out.refusal(reason.error().as_bytes(), b"", None)
                 }
-                Some(reason) => out.error(reason.error()),
+                Some(reason) => {
+                    worker.count_error(reason.error());
+                    out.error(reason.error());
+                }
                 None => out.append(part),
             }
         }

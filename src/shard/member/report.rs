@@ -48,6 +48,18 @@ impl Report {
         self.problem.as_ref().map_or("none", Problem::name)
     }
 
+    /// Records that fewer than `wanted` replicas are connected to this primary, unless the report
+    /// already explains why writes fail.
+    pub fn record_missing_replicas(&mut self, wanted: usize) {
+        use Problem::{SentinelsUnsupported, Starting, Version1};
+        if matches!(self.problem, None | Some(SentinelsUnsupported | Starting(_) | Version1(_))) {
+            self.problem = Some(match self.guarantee {
+                "kept" => Problem::NoWriteQuorum(Vec::new()),
+                _ => Problem::TooFewReplicas { wanted },
+            });
+        }
+    }
+
     /// On a primary: the votes or the members without which it cannot acknowledge writes.
     #[must_use]
     pub fn lacks(&self) -> Option<String> {

@@ -213,6 +213,7 @@ impl Stats {
     /// Counts an error reply for the thread with this lane. The error's code is the first word of
     /// `text`, or `ERR` if the text has no valid code.
     pub fn count_error(&self, lane: usize, text: &str) {
+        self.worker(lane).errors.add(1);
         let is_code = |token: &&str| {
             (1..ERROR_CODE_MAX).contains(&token.len())
                 && token.bytes().all(|it| it.is_ascii_graphic())

@@ -73,6 +73,20 @@ impl MemberHandle<'_> {
         self.lock(|member, _| member.report())
     }
 
+    /// The report for INFO and the metrics. A standalone member learns of failed replicas only from
+    /// sentinels, which may be down or absent, so this report also counts the connected replicas.
+    #[must_use]
+    pub fn monitoring_report(self) -> Option<Report> {
+        let mut report = self.report()?;
+        let server = self.server;
+        let wanted = server.settings.load().min_replicas_to_ack as usize;
+        let (connected, _) = server.durability.replicas_at(0);
+        if server.cluster.is_none() && !server.replication.is_replica() && connected < wanted {
+            report.record_missing_replicas(wanted);
+        }
+        Some(report)
+    }
+
     /// See [`Member::lists`].
     #[must_use]
     pub fn lists(self, id: NodeId) -> bool {

@@ -331,7 +331,7 @@ impl ReplicationStatus {
     pub(super) fn read(reading: &Reading<'_>) -> ReplicationStatus {
         let server = reading.server;
         let now = reading.now;
-        let shard = server.member().and_then(|member| member.report());
+        let shard = server.member().and_then(|member| member.monitoring_report());
         let role = server.replication.lock();
         let end = server.log.end();
         let upstream = role.upstream.clone();

@@ -67,7 +67,7 @@ fn write_replicas(out: &mut Exposition, reading: &Reading<'_>) {
 
 /// Writes the parts of the shard's state that INFO has as text.
 fn write_shard(out: &mut Exposition, server: &Server) {
-    let Some(shard) = server.member().and_then(|member| member.report()) else { return };
+    let Some(shard) = server.member().and_then(|member| member.monitoring_report()) else { return };
     let help = "1 for the current state of the durability guarantee (INFO shard_promise).";
     let mut family = out.family("shard_guarantee", Kind::Gauge, help);
     for state in GUARANTEES {
