@@ -84,7 +84,7 @@ impl Session {
             if is_local { Requirement { replicas: 0, is_committed: false, ..need } } else { need };
         let was_demoted = settings.min_replicas_to_ack > 0 && tenure != server.durability.tenure();
         if was_demoted || (is_linearizable && need.replicas == 0) {
-            return replies.refuse(&mut self.out, worker);
+            return replies.refuse(&mut self.out, |error| worker.count_error(error));
         }
         let Some(position) = position.or_else(|| {
             (need.replicas > 0).then(|| WritePosition::in_log(ReadIndex::barrier(log.end())))

@@ -134,7 +134,7 @@ impl Session {
             // The gateway pipelines nothing after WAIT, so no later request needs refusing.
             return self.out.refusal(b"TRYAGAIN The node has become a replica", b"", None);
         }
-        wait.finish(end, worker, &mut self.out);
+        wait.finish(end, durability, &mut self.out, |error| worker.count_error(error));
         if reports {
             // An import gets no replies, so only the closed link tells its source of the failure.
             if wakeup == Some(Wakeup::Demoted) || self.client.flags.contains(ClientFlags::IMPORTS) {

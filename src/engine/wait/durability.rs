@@ -13,7 +13,6 @@ use crate::base::Millis;
 use crate::commands::{AOF_DISABLED, Report};
 use crate::config::Settings;
 use crate::config::table::Fsync;
-use crate::engine::worker::Worker;
 use crate::resp::Encoder;
 use crate::spec::CmdError;
 use crate::state::Server;
@@ -129,17 +128,24 @@ impl DurabilityWait {
         }
     }
 
-    /// Writes the replies at the end of the wait.
-    pub fn finish(self, end: End, worker: &Worker, out: &mut Encoder) {
-        let durability = &worker.server.durability;
+    /// Writes the replies at the end of the wait, and passes the errors among them to `count`.
+    pub fn finish(
+        self,
+        end: End,
+        durability: &Durability,
+        out: &mut Encoder,
+        count: impl Fn(&str),
+    ) {
+        let mut fail = |error: CmdError| {
+            count(&error.to_string());
+            out.error(error.wire());
+        };
         match (self.outcome, end) {
-            (Outcome::Report(_), End::Failed(error)) => worker.write_error(out, &error),
-            (Outcome::Report(Report::ControlRequest(_)), _) => {
-                worker.write_error(out, &CmdError::FewReplicas);
-            }
+            (Outcome::Report(_), End::Failed(error)) => fail(error),
+            (Outcome::Report(Report::ControlRequest(_)), _) => fail(CmdError::FewReplicas),
             (Outcome::Report(report), _) => report.write(out, durability, self.need.position),
             (Outcome::Release(_), End::Met) => {}
-            (Outcome::Release(replies), _) => replies.refuse(out, worker),
+            (Outcome::Release(replies), _) => replies.refuse(out, count),
         }
     }
 }

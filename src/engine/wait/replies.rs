@@ -2,7 +2,6 @@
 
 use smallvec::SmallVec;
 
-use crate::engine::worker::Worker;
 use crate::replication::WritePosition;
 use crate::resp::{Encoder, Mark};
 use crate::state::replication::durability::Tenure;
@@ -121,8 +120,8 @@ impl Replies {
         self.reasons |= next.reasons;
     }
 
-    /// Replaces the replies that depend on replicas with their errors, and counts those.
-    pub fn refuse(self, out: &mut Encoder, worker: &Worker) {
+    /// Replaces the replies that depend on replicas with their errors, and passes those to `count`.
+    pub fn refuse(self, out: &mut Encoder, count: impl Fn(&str)) {
         let rest = self.end.map(|end| out.split_off(end));
         let mut parts: Vec<(Encoder, Option<Reason>)> = Vec::new();
         for start in self.starts.into_iter().rev() {
@@ -136,7 +135,7 @@ impl Replies {
                     out.refusal(reason.error().as_bytes(), b"", None)
                 }
                 Some(reason) => {
-                    worker.count_error(reason.error());
+                    count(reason.error());
                     out.error(reason.error());
                 }
                 None => out.append(part),
