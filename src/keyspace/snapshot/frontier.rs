@@ -4,8 +4,8 @@ use std::collections::HashSet;
 
 use foldhash::fast::FixedState;
 
+use super::Captured;
 use crate::base::KeyHasher;
-use crate::keyspace::entry::EntryRef;
 use crate::keyspace::table::{Table, position_of};
 
 /// The keys of one slot that the snapshot no longer needs. It is defined by hashes, so a resize of
@@ -25,24 +25,28 @@ impl Frontier {
         position_of(hash) >= self.position && self.changed.insert(hash)
     }
 
-    /// Passes the needed entries of the next `buckets` buckets to `take`. Returns the number of
-    /// buckets visited, and whether the table has ended.
+    /// Captures the needed entries of the next `buckets` buckets, or of fewer once `captured` is
+    /// full. Returns the number of buckets visited, and whether the table has ended.
     pub(super) fn advance(
         &mut self,
         (table, hasher): (&Table, &KeyHasher),
         buckets: usize,
-        mut take: impl FnMut(EntryRef<'_>),
+        db: u8,
+        captured: &mut Captured,
     ) -> (usize, bool) {
         for visited in 1..=buckets {
             // After a resize, the first bucket may begin before the position.
             let needs_all = self.changed.is_empty() && (visited > 1 || self.position == 0);
             let next = table.scan(self.position, |entry| {
                 if needs_all || self.needs(hasher.hash(entry.key())) {
-                    take(entry);
+                    captured.take(db, entry);
                 }
             });
             let Some(next) = next else { return (visited, true) };
             self.position = next;
+            if captured.is_full() {
+                return (visited, false);
+            }
         }
         (buckets, false)
     }

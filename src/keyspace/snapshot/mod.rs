@@ -63,7 +63,7 @@ const LIGHT_ELEMENTS_MAX: usize = 64;
 const CHUNK_BYTES: usize = 64 * 1024;
 /// The number of buckets and slots visited in one call of `advance`.
 const VISITS: usize = 128;
-/// The number of buckets captured each time a slot is locked: about 200 keys, or 20 microseconds.
+/// The most buckets captured each time a slot is locked: about 200 keys, or 20 microseconds.
 const VISITS_PER_LOCK: usize = if cfg!(test) { 2 } else { 32 };
 
 /// An encoder of entries into snapshot records.
@@ -217,6 +217,12 @@ impl Captured {
         self.encoder.encode(entry, &mut |_| {});
         self.recorded_bytes += self.encoder.out().len().saturating_sub(before) as u64;
         self.keys += 1;
+    }
+
+    /// Whether the buffer has a chunk's worth of entries. Frozen entries count, because a string
+    /// that is stored in its entry is frozen by copying it.
+    fn is_full(&mut self) -> bool {
+        self.encoder.out().len() as u64 + self.frozen_bytes >= CHUNK_BYTES as u64
     }
 
     /// Moves the encoder's output to `ready`.

@@ -4,6 +4,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::base::{KeyHasher, Rng};
+use crate::keyspace::string::INLINE_MAX;
 use crate::keyspace::sweep::Removed;
 use crate::keyspace::{
     Criteria, DefragPass, Eviction, Evictor, Garbage, Key, Lifetime, LockedSlots, NewStr, Order,
@@ -453,6 +454,33 @@ fn write_holds_only_the_old_value_of_its_own_key() {
     world.advance(1);
     assert_eq!(world.keyspace.snapshot_bytes(), 0);
     world.advance(usize::MAX);
+}
+
+/// No budget counts what the iterator itself has captured, so that must stay small.
+#[test]
+fn step_captures_about_one_chunk_at_any_value_size() {
+    const BUCKET_KEYS_MAX: usize = 20;
+    let in_one_slot = 0..300;
+    let in_many_slots = 300..600;
+    for keys in [in_one_slot, in_many_slots] {
+        for size in [LIGHT_BYTES_MAX, LIGHT_BYTES_MAX + 1, INLINE_MAX, INLINE_MAX + 1] {
+            let mut world = World::new();
+            keys.clone().for_each(|key| world.set(0, key, size, None));
+            world.begin();
+            let (walk, expected, reader) = world.walk.as_mut().expect("begun");
+            let mut is_more = true;
+            while is_more {
+                let mut emitted = 0;
+                let mut count = |chunk: Chunk| {
+                    emitted += chunk.bytes.len();
+                    reader.chunk(&chunk);
+                };
+                is_more = walk.advance(&world.keyspace, Some(0), &mut count).unwrap();
+                assert!(emitted <= CHUNK_BYTES + BUCKET_KEYS_MAX * size, "{emitted} at {size}");
+            }
+            assert!(reader.dataset() == *expected);
+        }
+    }
 }
 
 #[test]

@@ -7,7 +7,7 @@ use super::{
     Active, CHUNK_BYTES, Captured, Chunk, Count, Flushed, Preempted, VISITS, VISITS_PER_LOCK,
 };
 use crate::base::{KeyHasher, Slot};
-use crate::keyspace::entry::{Entry, EntryRef};
+use crate::keyspace::entry::Entry;
 use crate::keyspace::keyspace::Keyspace;
 
 /// The receiver of a snapshot's chunks.
@@ -100,7 +100,7 @@ impl SnapshotIter {
     /// Captures the next few slots. Returns false if none remain.
     fn visit(&mut self, keyspace: &Keyspace) -> bool {
         let mut visits = VISITS;
-        while visits > 0 && self.own.encoder.out().len() < CHUNK_BYTES {
+        while visits > 0 && !self.own.is_full() {
             let Some(&(db, index)) = self.todo.last() else { return false };
             let database = keyspace.by_index(index).expect("it was in use");
             // If a skipped slot had keys at the start, they were captured before they were removed.
@@ -121,8 +121,7 @@ impl SnapshotIter {
             let mut frontier = active.take_frontier(db, *slot);
             if !store.is_captured(active.epoch) {
                 let source = (store.table(), keyspace.hasher());
-                let (visited, has_ended) =
-                    frontier.advance(source, VISITS_PER_LOCK, |entry| own.take(db, entry));
+                let (visited, has_ended) = frontier.advance(source, VISITS_PER_LOCK, db, own);
                 visits = visits.saturating_sub(visited);
                 if !has_ended {
                     active.frontiers(*slot).insert((db, *slot), frontier);
@@ -183,6 +182,7 @@ impl SnapshotIter {
             sink(Chunk { db, bytes: bytes.into(), keys });
         }
         let frozen = std::mem::take(&mut self.own.frozen);
+        self.own.frozen_bytes = 0;
         self.write_frozen(frozen, sink);
         self.emit_if_full(sink);
     }
@@ -215,8 +215,7 @@ impl SnapshotIter {
         self.switch_db(db, sink);
         let mut has_ended = false;
         while !has_ended {
-            let take = |entry: EntryRef<'_>| self.own.take(db, entry);
-            (_, has_ended) = frontier.advance((&table, hasher), VISITS_PER_LOCK, take);
+            (_, has_ended) = frontier.advance((&table, hasher), VISITS_PER_LOCK, db, &mut self.own);
             self.drain_own(sink);
         }
     }
