@@ -251,6 +251,20 @@ impl Parser {
         self.buffered() + self.parts.as_ref().map_or(0, |parts| parts.used_bytes())
     }
 
+    /// The part of [`Parser::collected`] that is the value of the request in progress: the big
+    /// argument that is arriving, or else the largest argument so far.
+    #[inline]
+    #[must_use]
+    pub fn value_bytes(&self) -> usize {
+        let largest = || self.parts.as_ref().map_or(0, |parts| parts.largest());
+        match self.stage {
+            Stage::Request => 0,
+            Stage::Big { .. } => self.big.len(),
+            Stage::Small { len, .. } => largest().max(len.min(self.rest().len())),
+            Stage::Length { .. } | Stage::BigEnd { .. } => largest(),
+        }
+    }
+
     /// The bytes that the big argument that is arriving still lacks.
     #[inline]
     #[must_use]
@@ -419,6 +433,8 @@ impl Parser {
             self.outside += len;
         } else {
             self.at += len;
+            // The argument also stays in `input`.
+            self.parts.get_or_insert_default().note_size(2 * len);
         }
     }
 

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use super::queue::{Queue, Ticket};
 use super::{ACCOUNT, Balance, SMALL_MAX};
 
-/// The least that one admission reserves.
+/// The least that one admission reserves for data that may keep growing.
 const RESERVED_MIN: usize = 64 * 1024;
 /// It reserves at most this much for each byte that has arrived, so a client that only announces a
 /// huge value delays no other.
@@ -20,6 +20,8 @@ pub struct Holding {
     pub total: usize,
     /// The data that is of no use until it is whole: requests, a transaction, replies to merge.
     pub collected: usize,
+    /// The part of that data that is one argument of the request that is arriving.
+    pub value: usize,
     /// What is known to be missing from that data.
     pub missing: usize,
 }
@@ -31,11 +33,34 @@ impl Holding {
         self.collected + self.missing <= SMALL_MAX
     }
 
+    /// Whether the collected data is small apart from one value.
+    fn is_one_value(self) -> bool {
+        self.collected <= self.value + SMALL_MAX
+    }
+
+    /// Whether the data may skip the queue, because a value of some kilobytes must not wait for all
+    /// the megabytes ahead of it. Data with several values may keep growing, and would then hold
+    /// its memory while it waits.
+    fn is_modest(self, balance: Balance) -> bool {
+        let size = (self.collected + self.missing + SMALL_MAX).max(RESERVED_MIN);
+        self.is_one_value() && size <= balance.unqueued_max()
+    }
+
     /// The bytes to reserve. A small addition covers the arguments behind a large one.
     fn wanted(self) -> usize {
         let credible = self.missing.min(self.collected.saturating_mul(RESERVED_PER_BYTE));
-        (credible + SMALL_MAX).max(RESERVED_MIN)
+        let bytes = credible + SMALL_MAX;
+        if self.is_one_value() { bytes } else { bytes.max(RESERVED_MIN) }
     }
+}
+
+/// What a connection will do once it is admitted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Purpose {
+    /// It will add to [`Holding::collected`].
+    Collect,
+    /// It will build a reply, of whose size its [`Holding`] says nothing.
+    Run,
 }
 
 /// Why a connection asks for admission. Each reason has its own queue and overdraft.
@@ -125,7 +150,14 @@ impl<'a> Admission<'a> {
 
     /// Asks for admission. If it is not granted, `waker` reports when to ask again. `ticket` is the
     /// time and the client's ID.
-    pub fn ask(&mut self, held: Holding, balance: Balance, ticket: Ticket, waker: &Waker) -> bool {
+    pub fn ask(
+        &mut self,
+        purpose: Purpose,
+        held: Holding,
+        balance: Balance,
+        ticket: Ticket,
+        waker: &Waker,
+    ) -> bool {
         let work = self.work.get_or_insert_with(|| {
             Box::new(Work {
                 ticket,
@@ -140,11 +172,7 @@ impl<'a> Admission<'a> {
                 is_waiting: false,
             })
         });
-        // A value of some kilobytes must not wait for all the megabytes ahead of it. Work that has
-        // grown before may go on growing, and would then hold its memory while it waits.
-        let is_modest = work.expected == 0
-            && held.missing > 0
-            && held.wanted().max(held.missing) <= balance.unqueued_max();
+        let is_modest = purpose == Purpose::Collect && held.is_modest(balance);
         let balance = Balance { charged: balance.charged + held.wanted(), ..balance };
         let must_queue = balance.is_short() && !is_modest;
         if std::mem::replace(&mut work.has_entered, must_queue) && !must_queue {

@@ -22,7 +22,7 @@ use std::sync::atomic::{AtomicBool, AtomicIsize, AtomicU64, AtomicUsize};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-pub use self::admission::{Admission, Holding, Need};
+pub use self::admission::{Admission, Holding, Need, Purpose};
 pub use self::precedence::Precedence;
 use self::queue::{Queue, UNUSED_MAX_IF_AWAITED, UNUSED_MAX_IF_EXHAUSTED};
 use crate::base::{CachePadded, Millis};
@@ -213,7 +213,7 @@ impl Balance {
         (left / self.clients.max(1)).clamp(SMALL_REPLY_MIN, SMALL_MAX)
     }
 
-    /// The largest first reservation of a request that need not queue. Each takes a fraction of
+    /// The size of the largest request with one value that need not queue. Each takes a fraction of
     /// what is left below seven eighths, so any number of them stay below that mark.
     #[must_use]
     pub fn unqueued_max(self) -> usize {

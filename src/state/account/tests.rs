@@ -6,6 +6,7 @@ use std::task::{Wake, Waker};
 use super::queue::{UNUSED_MAX, UNUSED_MAX_IF_EXHAUSTED};
 use super::*;
 use crate::base::Rng;
+use crate::resp::{BIG_ARG, Batch, Limits, Parser};
 
 const MB: usize = 1 << 20;
 const CAPACITY: usize = 32 * MB;
@@ -39,7 +40,8 @@ impl Sender<'_> {
     fn holding(&self) -> Holding {
         let is_known = self.announces && self.collected > 0;
         let missing = if is_known { self.size - self.collected } else { 0 };
-        Holding { total: self.collected, collected: self.collected, missing }
+        let value = if self.announces { self.collected } else { self.collected.min(READ) };
+        Holding { total: self.collected, collected: self.collected, value, missing }
     }
 
     fn is_done(&self) -> bool {
@@ -50,7 +52,7 @@ impl Sender<'_> {
         let held = self.holding();
         if !self.admission.covers(held) {
             let waker = Waker::from(Arc::clone(&self.sleep));
-            if !self.admission.ask(held, balance, (now, self.id), &waker) {
+            if !self.admission.ask(Purpose::Collect, held, balance, (now, self.id), &waker) {
                 return self.sleep.0.store(true, Relaxed);
             }
             self.admission.reserve(held);
@@ -161,25 +163,77 @@ fn portions_leave_room_for_a_thousand_stalled_readers() {
     assert_eq!(Balance { capacity: 1, charged: usize::MAX, clients: 0 }.portion(), PORTION_MIN);
 }
 
+/// Whether the connection is admitted while another one overdraws.
+fn skips_queue(purpose: Purpose, held: Holding, charged: usize) -> bool {
+    let balance = Balance { capacity: CAPACITY, charged, clients: 300 };
+    Admission::new(&busy_queue()).ask(purpose, held, balance, (Millis(1), 1), Waker::noop())
+}
+
+fn busy_queue() -> Mutex<Queue> {
+    let mut queue = Queue::with_backoff();
+    assert!(queue.enter((Millis::ZERO, 0), Waker::noop()));
+    Mutex::new(queue)
+}
+
 #[test]
-fn modest_values_pass_the_queue_once_and_leave_an_eighth_of_the_capacity() {
-    let queue = Mutex::new(Queue::with_backoff());
-    assert!(queue.lock().enter((Millis::ZERO, 0), Waker::noop()), "another connection overdraws");
-    let value = |missing| Holding { total: READ, collected: READ, missing };
-    let ask = |admission: &mut Admission<'_>, held, charged| {
-        let balance = Balance { capacity: CAPACITY, charged, clients: 300 };
-        admission.ask(held, balance, (Millis(1), 1), Waker::noop())
-    };
-    for (missing, passes) in [(0, false), (200_000, true), (300_000, false)] {
-        assert_eq!(ask(&mut Admission::new(&queue), value(missing), 24 * MB), passes, "{missing}");
-    }
-    let mut growing = Admission::new(&queue);
-    assert!(ask(&mut growing, value(50_000), 24 * MB));
-    growing.reserve(value(50_000));
-    assert!(!ask(&mut growing, value(50_000), 24 * MB));
+fn modest_values_skip_the_queue_and_leave_an_eighth_of_the_capacity() {
+    let value = |missing| Holding { total: READ, collected: READ, value: READ, missing };
+    assert!(skips_queue(Purpose::Collect, value(200_000), 24 * MB));
+    assert!(!skips_queue(Purpose::Collect, value(300_000), 24 * MB));
+    assert!(!skips_queue(Purpose::Run, value(200_000), 24 * MB));
     let mut charged = 24 * MB;
-    while ask(&mut Admission::new(&queue), value(50_000), charged) {
+    while skips_queue(Purpose::Collect, value(50_000), charged) {
         charged += 50_000;
         assert!(charged <= 28 * MB);
+    }
+}
+
+/// Whether a connection reads all of `input`, in pieces of `read` bytes, while another one
+/// overdraws. It counts its data `copies` times, as a gateway does.
+fn is_read_without_queueing(input: &[u8], read: usize, copies: usize) -> bool {
+    let queue = busy_queue();
+    let mut admission = Admission::new(&queue);
+    let balance = Balance { capacity: CAPACITY, charged: 17 * MB, clients: 300 };
+    let mut parser = Parser::new();
+    let mut batch = Batch::default();
+    input.chunks(read).all(|piece| {
+        let held = Holding {
+            total: parser.resident(),
+            collected: copies * parser.collected(),
+            value: copies * parser.value_bytes(),
+            missing: copies * parser.missing(),
+        };
+        admission.follow(held, false);
+        if !admission.covers(held) {
+            if !admission.ask(Purpose::Collect, held, balance, (Millis(1), 1), Waker::noop()) {
+                return false;
+            }
+            admission.reserve(held);
+        }
+        parser.feed(piece);
+        parser.parse(&Limits::default(), usize::MAX, &mut batch).expect("valid requests");
+        parser.consume(&mut batch);
+        true
+    })
+}
+
+#[test]
+fn pipelines_of_single_values_skip_the_queue_at_any_size_and_read_boundary() {
+    let bulk = |text: &str| format!("${}\r\n{text}\r\n", text.len());
+    for len in (1000..100_000).step_by(3000).chain([BIG_ARG - 1, BIG_ARG]) {
+        let pair = bulk("key") + &bulk(&"v".repeat(len));
+        let set = format!("*5\r\n{}{pair}{}{}", bulk("SET"), bulk("EX"), bulk("60"));
+        let pairs = 2 + 100_000 / len;
+        let mset = format!("*{}\r\n{}{}", 1 + 2 * pairs, bulk("MSET"), pair.repeat(pairs));
+        let pipeline = set.repeat(30);
+        for copies in [1, 2] {
+            // With the last size, each read ends one byte earlier in its request.
+            for read in [1448, READ, set.len() - 1] {
+                let is_read = is_read_without_queueing(pipeline.as_bytes(), read, copies);
+                assert!(is_read, "values of {len}, reads of {read}, {copies} copies");
+            }
+            let input = set.clone() + &mset;
+            assert!(!is_read_without_queueing(input.as_bytes(), READ, copies), "MSET of {len}");
+        }
     }
 }

@@ -5,7 +5,7 @@ use std::task::Context;
 
 use super::{Connection, Endpoint};
 use crate::engine::Progress;
-use crate::state::account::{ACCOUNT, Holding, Need, Pace};
+use crate::state::account::{ACCOUNT, Holding, Need, Pace, Purpose};
 
 impl Connection {
     #[inline]
@@ -40,7 +40,7 @@ impl Connection {
 
     #[cold]
     fn reserve(&mut self, cx: &Context<'_>, has_precedence: bool) -> bool {
-        let held = self.ask_for_admission(cx, has_precedence);
+        let held = self.ask_for_admission(cx, Purpose::Collect, has_precedence);
         if let (Some(held), Some(budget)) = (held, &mut self.budget) {
             budget.admission.reserve(held);
         }
@@ -61,7 +61,7 @@ impl Connection {
         self.settle_large_work();
         // A wait must be able to end, because other clients may be queued behind it.
         let asks = self.session.needs_admission() && self.progress != Progress::Waiting;
-        if asks && self.ask_for_admission(cx, has_precedence).is_none() {
+        if asks && self.ask_for_admission(cx, Purpose::Run, has_precedence).is_none() {
             return false;
         }
         let client = &mut self.session.client;
@@ -71,7 +71,12 @@ impl Connection {
 
     /// Returns what the connection holds if it is admitted.
     #[cold]
-    fn ask_for_admission(&mut self, cx: &Context<'_>, has_precedence: bool) -> Option<Holding> {
+    fn ask_for_admission(
+        &mut self,
+        cx: &Context<'_>,
+        purpose: Purpose,
+        has_precedence: bool,
+    ) -> Option<Holding> {
         let held = self.holding(self.budget.as_ref()?);
         let budget = self.budget.as_mut()?;
         let ticket = (self.context.worker.borrow().clock.time().0, self.session.client.shared.id);
@@ -86,7 +91,7 @@ impl Connection {
         if has_precedence {
             balance.capacity = usize::MAX;
         }
-        if budget.admission.ask(held, balance, ticket, cx.waker()) {
+        if budget.admission.ask(purpose, held, balance, ticket, cx.waker()) {
             return Some(held);
         }
         if let Some(stream) = self.endpoint.socket() {

@@ -150,6 +150,7 @@ impl Connection {
         Holding {
             total: session.total + budget.relayed.total + backlog,
             collected: session.collected + budget.relayed.collected + unread,
+            value: session.value + budget.relayed.value,
             missing: session.missing + budget.relayed.missing,
         }
     }

@@ -47,6 +47,7 @@ impl Gateway {
         budget.relayed = Holding {
             total: input + output,
             collected: USUAL_COPIES * collected,
+            value: USUAL_COPIES * parser.value_bytes(),
             missing: COPIES * parser.missing(),
         };
     }
