@@ -38,6 +38,25 @@ fn write(primary: &TestServer, count: usize) {
     }
 }
 
+/// Runs `workload` until the replica applies more than `count` commands of one run in parallel.
+///
+/// The scheduler decides that: if it preempts a worker that holds its lane, the replica applies
+/// what it has received on one thread. The workload's own assertions must hold in every run.
+#[track_caller]
+fn run_until_parallel(
+    primary: &TestServer,
+    replica: &TestServer,
+    count: i64,
+    mut workload: impl FnMut(),
+) {
+    eventually("the replica has applied the workload in parallel", || {
+        let before = number(replica, "replica_parallel_commands");
+        workload();
+        wait_until_in_sync(primary, &[replica]);
+        number(replica, "replica_parallel_commands") > before + count
+    });
+}
+
 fn has_apply_thread(node: &TestServer) -> bool {
     let tasks = std::fs::read_dir(format!("/proc/{}/task", node.pid())).into_iter().flatten();
     let mut names = tasks.flatten().flat_map(|it| std::fs::read_to_string(it.path().join("comm")));
@@ -57,12 +76,10 @@ fn replica_uses_several_threads_only_while_it_is_behind() {
             wait_until_in_sync(&primary, &[&replica, &below]);
         }
         assert_eq!(number(&replica, "replica_parallel_commands"), 0);
-        eventually("the replica has caught up in parallel", || {
+        run_until_parallel(&primary, &replica, 10_000, || {
             replica.pause();
             write(&primary, 60);
             replica.resume();
-            wait_until_in_sync(&primary, &[&replica]);
-            number(&replica, "replica_parallel_commands") > 10_000
         });
         expect_equal(&primary, &[&replica, &below]);
         assert_eq!((number(&primary, "sync_full"), number(&replica, "sync_full")), (1, 1));
@@ -103,13 +120,14 @@ fn tracking_works_in_parallel_and_keyspace_events_keep_their_order() {
     let directives = [&TWO_THREADS[..], &["--replica-parallel-apply-lag", "0"]].concat();
     let (primary, replica) = pair(Redpoll, &directives);
     let mut tracker = replica.client();
-    for line in ["HELLO 3", "CLIENT TRACKING ON", "GET s9"] {
+    for line in ["HELLO 3", "CLIENT TRACKING ON"] {
         tracker.run(line);
     }
-    write(&primary, 1);
-    assert!(tracker.read().expect("an invalidation").to_string().contains("s9"));
-    wait_until_in_sync(&primary, &[&replica]);
-    assert!(number(&replica, "replica_parallel_commands") > 0);
+    run_until_parallel(&primary, &replica, 0, || {
+        tracker.run("GET s9");
+        write(&primary, 1);
+        assert!(tracker.read().expect("an invalidation").to_string().contains("s9"));
+    });
 
     expect_ok(&replica, "CONFIG SET notify-keyspace-events Eh");
     let mut subscriber = replica.client();
@@ -130,6 +148,11 @@ fn run_all(node: &TestServer, lines: &[String]) {
     }
 }
 
+fn empty(primary: &TestServer, replica: &TestServer) {
+    expect_ok(primary, "FLUSHALL");
+    wait_until_in_sync(primary, &[replica]);
+}
+
 #[test]
 fn pfcount_copy_and_sort_are_applied_in_parallel() {
     let directives = [&TWO_THREADS[..], &["--replica-parallel-apply-lag", "0"]].concat();
@@ -144,9 +167,11 @@ fn pfcount_copy_and_sort_are_applied_in_parallel() {
             format!("SORT l{b} DESC LIMIT 0 5 STORE l{}", n % 19),
         ]
     };
-    run_all(&primary, &(0..400).flat_map(writes).collect::<Vec<_>>());
-    expect_equal(&primary, &[&replica]);
-    assert!(number(&replica, "replica_parallel_commands") > 1_500);
+    run_until_parallel(&primary, &replica, 1_500, || {
+        empty(&primary, &replica);
+        run_all(&primary, &(0..400).flat_map(writes).collect::<Vec<_>>());
+        expect_equal(&primary, &[&replica]);
+    });
 
     // These access keys or databases that the splitter does not see.
     let others = ["COPY l1 l2 DB 1", "SET w 1", "SORT l1 BY w* GET w* STORE out", "MOVE l3 1"];
@@ -167,9 +192,10 @@ fn cluster_replica_applies_in_parallel_and_takes_over() {
         let moved = format!("LMOVE {{{tag}}}new {{{tag}}}all LEFT RIGHT");
         ["MULTI".to_owned(), format!("RPUSH {{{tag}}}new {n}"), moved, "EXEC".to_owned()]
     };
-    run_all(primary, &(0..1_000).flat_map(writes).collect::<Vec<_>>());
-    wait_until_in_sync(primary, &[replica]);
-    assert!(number(replica, "replica_parallel_commands") > 2_000);
+    run_until_parallel(primary, replica, 2_000, || {
+        empty(primary, replica);
+        run_all(primary, &(0..1_000).flat_map(writes).collect::<Vec<_>>());
+    });
 
     expect_ok(replica, "CLUSTER FAILOVER TAKEOVER");
     let mut client = replica.client();
