@@ -18,6 +18,17 @@ fn wait_for_check(node: &TestServer, code: i32, text: &str) {
     });
 }
 
+/// Waits until the sentinel has lost its connection to this replica, and has marked it as down.
+fn wait_until_down(sentinel: &TestSentinel, replica: &TestServer) {
+    eventually("the sentinel marks the replica as down", || {
+        sentinel.client().run("SENTINEL REPLICAS m").items().iter().any(|entry| {
+            let field = |name| entry.field(name).expect(name).text();
+            field("port") == replica.port().to_string()
+                && field("flags") == "s_down,slave,disconnected"
+        })
+    });
+}
+
 #[test]
 fn standalone_primary_reports_missing_replicas_without_a_sentinel() {
     let directives = ["--repl-diskless-sync-delay", "0", "--min-replicas-to-ack", "1"];
@@ -122,6 +133,9 @@ fn members_under_a_sentinel_report_what_keeps_them_from_the_guarantee() {
     primary.restart();
     wait_for(&primary, "shard_problem", "replaced");
     primary.kill();
+    // The kill may have lost the reply in which this server reports its data loss. The sentinel
+    // then counts it as intact until it marks it as down.
+    wait_until_down(&sentinel, &primary);
 
     // Without the other member the guarantee cannot end, but writes no longer wait.
     eventually_ok(&replica, "CONFIG SET min-replicas-to-ack 0");
