@@ -56,6 +56,10 @@ fn shard_of_two_writes_again_after_its_lost_member_is_forgotten() {
     eventually_ok(primary, &format!("CLUSTER FORGET {lost}"));
     eventually_ok(primary, "SET b 3");
     wait_for(&new, "shard_generation", "1");
+    // Writes commit during the membership change, while INFO still shows the old list.
+    eventually("the primary lists the new member", || {
+        info(primary, "shard_members").contains(&new.id())
+    });
     wait_for(&new, "shard_members", &info(primary, "shard_members"));
 }
 

@@ -2,7 +2,7 @@
 
 use support::Kind::{Redis, Redpoll};
 use support::formation::{add_replica, wait_until_replicas_known};
-use support::{Kind, TestCluster, TestServer, eventually, nodes_seen_by};
+use support::{Kind, TestCluster, TestServer, eventually, expect_ok, nodes_seen_by};
 
 use crate::replication::nodes::{info, wait_until_in_sync};
 
@@ -31,6 +31,8 @@ fn cluster(other: Kind, replica: Kind) -> (TestCluster, TestServer) {
     assert!(first.client().call(&["SET", KEY, "value"]).is_ok());
     wait_until_in_sync(first, &[&replica]);
     wait_until_replicas_known(1, cluster.nodes.iter().chain([&replica]));
+    // A node shows a replica before it has saved it, and the tests kill this node.
+    expect_ok(first, "CLUSTER SAVECONFIG");
     cluster.nodes[0].set_directives(&LONG_TIMEOUTS);
     (cluster, replica)
 }
@@ -80,6 +82,7 @@ fn a_primary_that_comes_back_with_its_data_or_without_replicas_serves() {
     let forget = format!("CLUSTER FORGET {}", gone.expect("the replica").id);
     assert!(other.run(&forget).is_ok());
     cluster.nodes[0].client().run(&forget);
+    expect_ok(&cluster.nodes[0], "CLUSTER SAVECONFIG");
     cluster.nodes[0].kill();
     std::fs::remove_file(cluster.nodes[0].directory().join("dump.rdb")).expect("it was saved");
     cluster.nodes[0].restart();

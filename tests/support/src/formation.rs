@@ -66,7 +66,8 @@ pub fn wait_for_full_sync(replica: &TestServer, primary: &TestServer) {
     });
 }
 
-/// Waits until each of these nodes knows `count` replicas.
+/// Waits until each of these nodes knows `count` replicas, and has a link to each. Without that
+/// link, Redis records its vote for a replica but does not send it.
 #[track_caller]
 pub fn wait_until_replicas_known<'a>(
     count: usize,
@@ -74,7 +75,9 @@ pub fn wait_until_replicas_known<'a>(
 ) {
     for node in nodes {
         eventually("the node knows every replica", || {
-            nodes_seen_by(node).iter().filter(|view| view.has_flag("slave")).count() == count
+            let mut replicas = nodes_seen_by(node);
+            replicas.retain(|view| view.has_flag("slave"));
+            replicas.len() == count && replicas.iter().all(|view| view.connected)
         });
     }
 }
