@@ -167,9 +167,15 @@ fn import_times_out_if_its_source_is_frozen_but_not_if_it_is_throttled() {
 /// The migration job is lost in the crash, so its keys must neither be served nor reappear.
 #[test]
 fn killed_target_drops_partially_imported_keys() {
-    let mut cluster = TestCluster::start(2);
-    expect_ok(&cluster.nodes[1], "CONFIG SET appendonly yes");
+    let directives =
+        ["--cluster-enabled", "yes", "--cluster-node-timeout", "30000", "--appendonly", "yes"];
+    let mut cluster = TestCluster::joined([(); 2].map(|()| TestServer::start(&directives)).into());
     start_throttled_migration(&cluster.nodes[0], &cluster.nodes[1]);
+    let aof = cluster.nodes[1].directory().join("appendonlydir/appendonly.aof.1.incr.aof");
+    eventually("the AOF has a whole imported key, and the start of the next", || {
+        let content = std::fs::read(&aof).expect("the AOF exists");
+        String::from_utf8_lossy(&content).matches("{b}").count() >= 2
+    });
     cluster.nodes[1].kill();
     await_state(&cluster.nodes[0], "failed");
     cluster.nodes[1].restart();

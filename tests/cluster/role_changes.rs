@@ -10,6 +10,9 @@ fn a_clean_failover_logs_one_promotion_and_no_warning() {
     let cluster = TestCluster::start(3);
     let (primary, replica) = (&cluster.nodes[0], &cluster.start_replica(0, Redpoll));
     let before = [primary, replica].map(|node| node.log().len());
+    let observer = &cluster.nodes[1];
+    let owner_changes = || observer.log().matches("slots=5461 ranges=0-5460").count();
+    let changes_before = owner_changes();
     expect_ok(replica, "CLUSTER FAILOVER");
     eventually("the new primary takes writes", || replica.client().run("SET b value").is_ok());
     eventually("the old primary replicates", || shows(primary, "master_link_status:up"));
@@ -19,8 +22,8 @@ fn a_clean_failover_logs_one_promotion_and_no_warning() {
     }
     assert_eq!(replica.log().matches("promoted to primary").count(), 1);
     assert!(primary.log().contains("clients unpaused"), "{}", primary.log());
-    let log = cluster.nodes[1].log();
-    assert!(log.contains("slots=5461 ranges=0-5460") && !log.contains("node removed"), "{log}");
+    eventually("another shard logs the new owner", || owner_changes() > changes_before);
+    assert!(!observer.log().contains("node removed"), "{}", observer.log());
 }
 
 #[test]
