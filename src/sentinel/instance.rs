@@ -138,6 +138,8 @@ pub(super) struct Instance {
     pub rebooted: Option<Millis>,
     /// This server was the primary until this sentinel's failover replaced it.
     pub is_replaced: bool,
+    /// When this sentinel last sent it REPLICAOF outside a failover.
+    pub repaired_at: Option<Millis>,
     pub reconf: Reconf,
     pub report: Report,
     pub down_report: DownReport,
@@ -180,6 +182,7 @@ impl Instance {
             script_killed: false,
             rebooted: None,
             is_replaced: false,
+            repaired_at: None,
             reconf: Reconf::None,
             report: Report::new(kind.role().unwrap_or(Role::Primary), now),
             down_report: DownReport::default(),

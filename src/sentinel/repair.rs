@@ -16,6 +16,9 @@ use crate::base::{Epoch, Millis};
 const DEMOTION_DELAY_PERIODS: u64 = 4;
 /// The primary's INFO must be this recent before a server is made its replica.
 const REPORT_AGE_MAX: Millis = Millis(2 * FAST_INFO_PERIOD.0);
+/// The minimum time between two repairs of a server. Each repair ends with INFO, whose reply would
+/// start the next one at once if the server has refused REPLICAOF.
+const REPAIR_PERIOD: Millis = Millis::from_secs(1);
 
 fn demotion_delay(cx: &Context) -> Millis {
     Millis(cx.timing.publish_period.0.saturating_mul(DEMOTION_DELAY_PERIODS))
@@ -83,10 +86,11 @@ impl Group {
     /// Makes a server a replica of the primary, if that is safe. A full sync discards the server's
     /// data, so one sentinel's configuration, which may be stale or wrong, is not reason enough.
     fn reconfigure(&mut self, cx: &mut Context, id: InstanceId) -> bool {
-        if self.failover.is_some() || !self.is_primary_sane(cx) {
+        let server = self.get(id);
+        let is_due = server.repaired_at.is_none_or(|at| cx.now.since(at) >= REPAIR_PERIOD);
+        if !is_due || self.failover.is_some() || !self.is_primary_sane(cx) {
             return false;
         }
-        let server = self.get(id);
         let is_ordered = self.forced_epoch == Some(self.config_epoch)
             && !self.of_kind(Kind::Sentinel).any(|other| self.disagrees(cx, other));
         let is_own_decision = server.is_replaced || is_ordered;
@@ -111,7 +115,11 @@ impl Group {
         };
         let was_logged =
             std::mem::replace(&mut self.get_mut(id).is_refusal_logged, refusal.is_some());
-        let Some(reason) = refusal else { return self.send_replicaof(cx, id, Some(self.primary)) };
+        let Some(reason) = refusal else {
+            let is_sent = self.send_replicaof(cx, id, Some(self.primary));
+            self.get_mut(id).repaired_at = is_sent.then_some(cx.now);
+            return is_sent;
+        };
         if !was_logged {
             self.emit_with(cx, Level::Warning, "-slave-reconf-refused", id, &format!("#{reason}"));
         }

@@ -1,6 +1,8 @@
 //! Servers that a sentinel has to reconfigure, or cannot log in to.
 
-use support::{Kind, TestSentinel, TestServer, eventually, free_port};
+use std::time::Instant;
+
+use support::{Kind, TestSentinel, TestServer, eventually, expect_ok, free_port};
 
 use crate::sentinel::group::{is_replica_of, takes_writes};
 
@@ -49,6 +51,26 @@ fn server_with_data_is_not_made_a_replica_of_an_empty_primary() {
     eventually("the replica points to the primary", || {
         is_replica_of(replica.port(), primary.port())
     });
+}
+
+#[test]
+fn refused_repair_is_repeated_at_most_once_per_second() {
+    let elsewhere = format!("127.0.0.1 {}", free_port());
+    for (target, event) in [("NO ONE", "+convert-to-slave"), (&elsewhere, "+fix-slave-config")] {
+        let (primary, replica, sentinel) = start("");
+        expect_ok(&replica, "ACL SETUSER default -slaveof");
+        let started = Instant::now();
+        expect_ok(&replica, &format!("REPLICAOF {target}"));
+        let attempts = || sentinel.log().matches(event).count() as u64;
+        eventually("the sentinel repeats the repair", || attempts() >= 5);
+        let (attempts, elapsed) = (attempts(), started.elapsed());
+        assert!(attempts <= elapsed.as_secs() + 1, "{attempts} attempts in {elapsed:?}");
+
+        expect_ok(&replica, "ACL SETUSER default +slaveof");
+        eventually("the replica points to the primary", || {
+            is_replica_of(replica.port(), primary.port())
+        });
+    }
 }
 
 #[test]
