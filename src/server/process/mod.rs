@@ -14,5 +14,5 @@ mod syscalls;
 pub(crate) use syscalls::send_signal;
 pub(super) use syscalls::{
     SocketQueue, daemonize, is_init, is_writable, open_syslog, page_bytes, queued_bytes,
-    reap_children, syslog, time_since_input, user_id,
+    reap_children, receive_usage, syslog, time_since_input, user_id,
 };

@@ -117,6 +117,38 @@ pub(in crate::server) fn queued_bytes(_: BorrowedFd<'_>, _: SocketQueue) -> usiz
     0
 }
 
+/// The state of a socket's receive buffer.
+#[derive(Clone, Copy, Debug, Default)]
+pub(in crate::server) struct ReceiveUsage {
+    /// The bytes in use, with the kernel's overhead. They can exceed a size that has been lowered.
+    pub used: usize,
+    pub size: usize,
+    /// The number of segments that the kernel has dropped since the socket was opened.
+    pub drops: u32,
+}
+
+/// All fields are zero if the system does not report them.
+#[cfg(target_os = "linux")]
+pub(in crate::server) fn receive_usage(socket: BorrowedFd<'_>) -> ReceiveUsage {
+    use std::os::fd::AsRawFd;
+    let mut fields = [0_u32; libc::SK_MEMINFO_DROPS as usize + 1];
+    let mut length = size_of_val(&fields) as libc::socklen_t;
+    let socket = socket.as_raw_fd();
+    let into = fields.as_mut_ptr().cast();
+    // SAFETY: the call writes at most `length` bytes to `fields`, and both outlive it.
+    unsafe { libc::getsockopt(socket, libc::SOL_SOCKET, libc::SO_MEMINFO, into, &raw mut length) };
+    ReceiveUsage {
+        used: fields[libc::SK_MEMINFO_RMEM_ALLOC as usize] as usize,
+        size: fields[libc::SK_MEMINFO_RCVBUF as usize] as usize,
+        drops: fields[libc::SK_MEMINFO_DROPS as usize],
+    }
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(in crate::server) fn receive_usage(_: BorrowedFd<'_>) -> ReceiveUsage {
+    ReceiveUsage::default()
+}
+
 /// Whether a socket is writable or has failed. If not, the kernel reports when that changes.
 pub(in crate::server) fn is_writable(socket: BorrowedFd<'_>) -> bool {
     use std::os::fd::AsRawFd;

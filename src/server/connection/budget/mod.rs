@@ -163,8 +163,9 @@ impl Connection {
         if let Some(stream) = self.endpoint.socket() {
             budget.socket.after_writes(stream, budget.portion);
         }
-        let reserved =
-            budget.admission.follow(held, self.session.needs_admission()) + budget.relayed_copies;
+        let reserved = budget.admission.follow(held, self.session.needs_admission())
+            + budget.relayed_copies
+            + budget.socket.reserved();
         budget.unfilled.set(reserved);
         let in_socket = budget.socket.unsent + budget.socket.unread;
         let bytes = held.total + reserved + in_socket;

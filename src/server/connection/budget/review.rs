@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use super::{Connection, Endpoint};
 use crate::engine::Progress;
 use crate::state::ClientFlags;
+use crate::state::account::ACCOUNT;
 
 /// A gateway's reminder is valid for this many reviews. It sends at least one a second.
 const REMINDER_REVIEWS: u32 = 30;
@@ -25,6 +26,7 @@ impl Connection {
         if let Some(stream) = self.endpoint.socket() {
             budget.socket.measure_unsent(stream, budget.portion);
             budget.socket.measure_unread(stream);
+            budget.socket.make_room_for_retransmissions(stream, ACCOUNT.balance().unqueued_max());
         }
         let taken = shared.net_out_bytes.get().wrapping_sub(budget.socket.unsent as u64);
         let sent = shared.net_in_bytes.get();

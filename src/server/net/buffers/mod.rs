@@ -10,12 +10,14 @@ use std::task::{Context, Poll, ready};
 use tokio::io::Interest;
 
 use super::Stream;
-use crate::server::process::{SocketQueue, is_writable, queued_bytes};
+use crate::server::process::{SocketQueue, is_writable, queued_bytes, receive_usage};
 
 /// The size of a new socket's receive buffer on Linux. It grows only while the process reads.
 const RECEIVE_DEFAULT: usize = 128 * 1024;
 /// The window that the handshake has promised to the peer. A smaller buffer would drop segments.
 const RECEIVE_MIN: usize = 64 * 1024;
+/// The room that a receive buffer gains at a time for dropped segments: that of the largest one.
+const RECEIVE_STEP: usize = 64 * 1024;
 /// The bounds of the bytes that may be written between two measurements.
 const UNMEASURED_MIN: usize = 4 * 1024;
 const UNMEASURED_MAX: usize = 1 << 20;
@@ -33,6 +35,12 @@ pub(in crate::server) struct SocketBuffers {
     /// The limits that have been set, or zero.
     send_limit: usize,
     receive_limit: usize,
+    /// The largest size of the receive buffer before a limit. Every window has fitted into it.
+    receive_max: usize,
+    /// The number of dropped segments when the receive buffer was last enlarged for them.
+    drops: u32,
+    /// What `unread` may reach in the enlarged buffer, or zero.
+    unread_expected: usize,
 }
 
 impl SocketBuffers {
@@ -103,6 +111,7 @@ impl SocketBuffers {
         let limit = limit.max(RECEIVE_MIN);
         self.read += bytes;
         self.unread = 0;
+        self.unread_expected = 0;
         let may_be_larger = limit < RECEIVE_DEFAULT || self.read >= limit / 4;
         if may_be_larger && limit != self.receive_limit {
             self.limit_unread(stream, limit);
@@ -113,20 +122,50 @@ impl SocketBuffers {
     fn limit_unread(&mut self, stream: &Stream, limit: usize) {
         self.read = 0;
         let socket = stream.options();
+        let current = socket.recv_buffer_size().unwrap_or(0);
         // Setting a size ends the kernel's own tuning, so a buffer that is small enough stays.
-        if self.receive_limit > 0 || socket.recv_buffer_size().is_ok_and(|size| size >= limit) {
+        if self.receive_limit > 0 || current >= limit {
+            self.receive_max = self.receive_max.max(current);
             self.receive_limit = limit;
             // A window below the segment size stalls the peer. Loopback has segments of up to 64
             // KiB.
             let has_huge_segments = socket.tcp_mss().is_ok_and(|it| it as usize > RECEIVE_MIN / 4);
             let size = if has_huge_segments { limit.max(2 * RECEIVE_DEFAULT) } else { limit };
-            // Linux doubles the value.
-            drop(socket.set_recv_buffer_size(size.min(1 << 30) / 2));
+            stream.set_receive_buffer(size);
         }
+    }
+
+    /// Enlarges the receive buffer by at most `spare` bytes if a limit has made the kernel drop
+    /// segments of a window that it had offered before. Otherwise the peer would retransmit them at
+    /// intervals of up to two minutes, and stay silent that long after the process reads again.
+    /// Later reads restore the limit.
+    #[cold]
+    pub fn make_room_for_retransmissions(&mut self, stream: &Stream, spare: usize) {
+        if self.unread == 0 || self.receive_max <= self.receive_limit || spare < RECEIVE_STEP {
+            return;
+        }
+        let usage = receive_usage(stream.options().as_fd());
+        let size = (usage.used + RECEIVE_STEP).min(self.receive_max);
+        if std::mem::replace(&mut self.drops, usage.drops) != usage.drops && size > usage.size {
+            self.receive_limit = size;
+            self.unread_expected = self.unread + size.saturating_sub(usage.used);
+            stream.set_receive_buffer(size);
+        }
+    }
+
+    /// The room for retransmissions that the peer has yet to fill.
+    #[inline]
+    pub fn reserved(&self) -> usize {
+        self.unread_expected.saturating_sub(self.unread)
     }
 }
 
 impl Stream {
+    fn set_receive_buffer(&self, size: usize) {
+        // Linux doubles the value.
+        drop(self.options().set_recv_buffer_size(size.min(1 << 30) / 2));
+    }
+
     /// Ready if the kernel reports the socket as writable. The runtime alone would assume that
     /// until a write has failed.
     fn poll_writable(&self, cx: &mut Context<'_>) -> Poll<()> {
@@ -152,3 +191,6 @@ impl Stream {
         }
     }
 }
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests;
