@@ -37,7 +37,7 @@ pub(in crate::server) struct SocketBuffers {
     receive_limit: usize,
     /// The largest size of the receive buffer before a limit. Every window has fitted into it.
     receive_max: usize,
-    /// The number of dropped segments when the receive buffer was last enlarged for them.
+    /// The number of dropped segments at the latest check for new ones.
     drops: u32,
     /// What `unread` may reach in the enlarged buffer, or zero.
     unread_expected: usize,
@@ -135,7 +135,7 @@ impl SocketBuffers {
         }
     }
 
-    /// Enlarges the receive buffer by at most `spare` bytes if a limit has made the kernel drop
+    /// Gives the receive buffer at most `spare` free bytes if a limit has made the kernel drop
     /// segments of a window that it had offered before. Otherwise the peer would retransmit them at
     /// intervals of up to two minutes, and stay silent that long after the process reads again.
     /// Later reads restore the limit.
