@@ -1,32 +1,51 @@
-"""CPU time, latency and capacity of the recommended cache, and of the alternatives to it."""
+"""CPU time, latency and idle cost of the recommended cache, next to peers of the same shape."""
 
+import collections
 import contextlib
 import dataclasses
 import itertools
+import os
+import pathlib
 import random
 import shutil
 import statistics
+import time
 from collections.abc import Iterable, Iterator
 from typing import Any
 
 from . import gateway, probe, recipe, replication, tables, traffic
 from .caches import Memcached
+from .client import Client
 from .compression import COMPRESSED
 from .recipe import SHARDS
-from .run import MB, OURS, Rounds, Run, Section, cpu_ns, on_cores, progress, resident_bytes, rotated
-from .server import LOAD_CORE, SERVER_CORE
+from .run import MB, OURS, Rounds, Run, Section, cpu_ns, on_cores, progress, resident_bytes
+from .server import LOAD_CORE, SERVER_CORE, free_port
 
 MAXMEMORY_MB = 64
 CLIENTS = 48
 HOT_KEYS = 10_000
 CONNECTIONS = 600
-# The pipelines per second, and in one round, by their depth.
-LOADS = {1: (5000, 4000), 16: (1000, 300)}
-DIRECT = f"{OURS}, cluster client"
-STANDALONE = f"{OURS}, standalone nodes"
-# The program that each optional column needs.
+IDLE_SECONDS = 4
+# Unpipelined requests per second. SETs through the gateway then take about 45% of the core.
+RATE = 1500
+# By pipeline depth: the rate of pipelines as a share of RATE, and their number in one round.
+LOADS = {1: (1.0, 20_000), 16: (0.2, 2000)}
+P99_REQUESTS_MIN = 20_000
+# On a busier core, a p99 measures the queue for the core instead of the server.
+BUSY_PERCENT_MAX = 60
+
+# The shapes of a deployment. Only deployments of one shape are compared.
+CLUSTER, GATEWAY, STANDALONE = "cluster client", "gateway", "standalone nodes"
+TITLES = {
+    CLUSTER: "with a cluster client, relative to a Valkey cluster",
+    GATEWAY: "through the gateway, relative to twemproxy",
+}
+# The program that each optional peer needs.
 PROGRAMS = {"twemproxy": "nutcracker", "memcached": "memcached"}
 MEMORY = "resident bytes per value"
+HITS = "GET hits, %"
+IDLE_CPU = "idle CPU, ms per second"
+Figures = dict[str, float]
 
 
 @dataclasses.dataclass(frozen=True)
@@ -43,9 +62,6 @@ class Deployment:
             return [self.proxy_ports[client % len(self.proxy_ports)]]
         return [it.port for it in self.processes[:SHARDS]]
 
-    def cpu_micros(self) -> float:
-        return sum(map(cpu_ns, self.processes)) / 1000
-
     def call(self, command: str, keys: Iterable[int], client: int = 0) -> None:
         """Runs a command for each key, as a new client. Short pipelines keep the buffers small."""
         remaining = iter(keys)
@@ -61,34 +77,80 @@ class Deployment:
         stats = (it.exchange([b"stats\r\n"]).split() for it in primaries)
         return sum(int(it[it.index(b"curr_items") + 1]) for it in stats)
 
+    def cpu_micros(self) -> float:
+        return sum(map(cpu_ns, self.processes)) / 1000
 
-def start_all(run: Run, megabytes: int, stack: contextlib.ExitStack) -> dict[str, Deployment]:
-    def cluster(name: str, more: dict[str, str]) -> Deployment:
-        has_gateway = recipe.is_redpoll(name)
-        config = recipe.settings(name, megabytes * MB) | more
-        if has_gateway:
-            config["worker-threads"] = "1"
-        formed = stack.enter_context(recipe.cluster(run, name, config))
-        ports = [formed.endpoint(it).port for it in formed.nodes if has_gateway]
-        return Deployment(formed.nodes, ports)
+    def wakeups(self) -> collections.Counter[pathlib.Path]:
+        """The voluntary context switches of each thread."""
+        counts: collections.Counter[pathlib.Path] = collections.Counter()
+        for server in self.processes:
+            for thread in pathlib.Path(f"/proc/{server.process.pid}/task").iterdir():
+                with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+                    status = (thread / "status").read_text()
+                    counts[thread] = int(status.split("\nvoluntary_ctxt_switches:")[1].split()[0])
+        return counts
 
-    found = {name: cluster(name, {}) for name in recipe.server_names(run)}
-    found[COMPRESSED] = cluster(OURS, {"value-compression": "yes"})
-    if shutil.which(PROGRAMS["twemproxy"]):
-        valkey = recipe.valkey(run)
-        config = recipe.settings(valkey, megabytes * MB) | {"shutdown-on-sigterm": "now"}
-        pairs = (replication.pair(run, valkey, recipe.options(config)) for _ in range(SHARDS))
-        primaries, replicas = zip(*map(stack.enter_context, pairs))
-        proxy = gateway.proxy("twemproxy", *primaries)
-        stack.callback(proxy.stop)
-        found["twemproxy"] = Deployment([*primaries, *replicas, proxy], [proxy.port])
-    if shutil.which(PROGRAMS["memcached"]):
-        options = f"--maxmemory {megabytes}mb --maxmemory-policy allkeys-adaptive"
-        nodes = [stack.enter_context(run.server(OURS, options)) for _ in range(SHARDS)]
-        found[STANDALONE] = Deployment(nodes, [])
+
+def columns(run: Run, shape: str) -> list[str]:
+    """The names of a shape's deployments, in an order that has redpoll next to its peer."""
+    builds = list(filter(recipe.is_redpoll, run.templates))
+    names = {
+        CLUSTER: [recipe.valkey(run), *builds],
+        GATEWAY: ["twemproxy", *builds, COMPRESSED],
+        STANDALONE: ["memcached", OURS] if shutil.which(PROGRAMS["memcached"]) else [],
+    }
+    return [it for it in names[shape] if it not in PROGRAMS or shutil.which(PROGRAMS[it])]
+
+
+def start_peer(run: Run, name: str, megabytes: int, stack: contextlib.ExitStack) -> Deployment:
+    if name == "memcached":
         caches = [Memcached(stack, "-t", "1", "-m", str(megabytes)) for _ in range(SHARDS)]
-        found["memcached"] = Deployment(caches, [], traffic.MEMCACHED)
-    return found
+        return Deployment(caches, [], traffic.MEMCACHED)
+    valkey = recipe.valkey(run)
+    config = recipe.settings(valkey, megabytes * MB)
+    if name == valkey:
+        return Deployment(stack.enter_context(recipe.cluster(run, valkey, config)).nodes, [])
+    options = recipe.options(config | {"shutdown-on-sigterm": "now"})
+    pairs = [stack.enter_context(replication.pair(run, valkey, options)) for _ in range(SHARDS)]
+    primaries, replicas = zip(*pairs)
+    proxy = gateway.proxy(name, *primaries)
+    stack.callback(proxy.stop)
+    return Deployment([*primaries, *replicas, proxy], [proxy.port])
+
+
+def start_redpoll(
+    run: Run, shape: str, name: str, megabytes: int, stack: contextlib.ExitStack
+) -> Deployment:
+    cgroup = stack.enter_context(recipe.container(megabytes * MB))
+    config = {"worker-threads": "1", "cgroup-dir": cgroup}
+    if name == COMPRESSED:
+        name, config["value-compression"] = OURS, "yes"
+    if shape == STANDALONE:
+        config |= {"maxmemory": f"{megabytes}mb", "maxmemory-policy": "allkeys-adaptive"}
+        nodes = [stack.enter_context(run.server(name, recipe.options(config))) for _ in range(SHARDS)]
+        ports = []
+    else:
+        config = recipe.settings(name, megabytes * MB) | config
+        cluster = stack.enter_context(recipe.cluster(run, name, config))
+        nodes = cluster.nodes
+        ports = [cluster.endpoint(it).port for it in nodes if shape == GATEWAY]
+    for node in nodes:
+        with Client(node) as client:
+            client.call("CONFIG", "SET", "http-port", free_port())
+    return Deployment(nodes, ports)
+
+
+@contextlib.contextmanager
+def running(run: Run, shape: str, name: str, megabytes: int) -> Iterator[Deployment]:
+    """A new deployment on the servers' core. The block runs on the load's core."""
+    with contextlib.ExitStack() as stack:
+        with on_cores({int(SERVER_CORE)}):
+            if name == COMPRESSED or recipe.is_redpoll(name):
+                deployment = start_redpoll(run, shape, name, megabytes, stack)
+            else:
+                deployment = start_peer(run, name, megabytes, stack)
+        with on_cores({int(LOAD_CORE)}):
+            yield deployment
 
 
 def fill(deployment: Deployment) -> float:
@@ -98,128 +160,181 @@ def fill(deployment: Deployment) -> float:
     while deployment.value_count() >= 0.8 * written:
         deployment.call("SET", itertools.islice(deployment.new_keys, 10_000))
         written += 10_000
+    time.sleep(1)  # The replicas catch up.
     return (sum(map(resident_bytes, deployment.processes)) - before) / deployment.value_count()
 
 
-def measure_round(run: Run, deployment: Deployment) -> tuple[dict[str, float], float]:
-    """The figures by row, and the percentage of GETs that hit."""
+def core_idle_seconds() -> float:
+    """The time for which no program has used the servers' core."""
+    fields = pathlib.Path("/proc/stat").read_text().split(f"\ncpu{SERVER_CORE} ")[1].split()
+    idle, iowait = map(int, fields[3:5])
+    return (idle + iowait) / os.sysconf("SC_CLK_TCK")
+
+
+def measure_requests(run: Run, deployment: Deployment, rate: int) -> tuple[Figures, Figures]:
+    """The figures by row, and the core's busy percentage by case."""
     hot_keys = range(run.scaled(HOT_KEYS, 100))
     rng = random.Random(1)
     keys = {"GET": (rng.choice(hot_keys) for _ in itertools.count()), "SET": deployment.new_keys}
     protocol = deployment.protocol
-    figures = {}
-    hit_ratios = []
+    figures, busy = {HITS: 100.0}, {}
     deployment.call("SET", hot_keys)
     with contextlib.ExitStack() as stack:
         clients = [traffic.connect(deployment.ports(it), stack) for it in range(CLIENTS)]
         for links in clients:
             traffic.send(protocol, [traffic.pipeline(protocol, links, "GET", hot_keys[:16])])
-        for command, (depth, (rate, count)) in itertools.product(keys, LOADS.items()):
+        for command, (depth, (share, count)) in itertools.product(keys, LOADS.items()):
             pipelines = [
                 traffic.pipeline(protocol, links, command, itertools.islice(keys[command], depth))
                 for links in rng.choices(clients, k=run.scaled(count, 50))
             ]
-            before = deployment.cpu_micros()
-            latencies, hits = traffic.send(protocol, pipelines, rate)
-            spent = deployment.cpu_micros() - before
-            figures[f"CPU per {command}, pipeline {depth}, µs"] = spent / len(latencies)
-            if depth == 1:
-                figures[f"p99 of {command}, µs"] = 1000 * probe.p99(latencies)
+            began, idle, cpu = time.monotonic(), core_idle_seconds(), deployment.cpu_micros()
+            latencies, hits = traffic.send(protocol, pipelines, rate * share)
+            spent = deployment.cpu_micros() - cpu
+            idle_share = (core_idle_seconds() - idle) / (time.monotonic() - began)
+            case = f"{command}, pipeline {depth}"
+            figures[f"CPU per {case}, µs"] = spent / len(latencies)
+            busy[case] = 100 * max(0, 1 - idle_share)
+            if len(latencies) >= P99_REQUESTS_MIN:
+                figures[p99_row(case)] = 1000 * probe.p99(latencies)
             if command == "GET":
-                hit_ratios.append(hits / len(latencies))
-    if deployment.proxy_ports:
-        count = run.scaled(CONNECTIONS, 50)
-        before = deployment.cpu_micros()
-        for client in range(count):
-            deployment.call("GET", [rng.choice(hot_keys)], client)
-        figures["CPU per connection with one GET, µs"] = (deployment.cpu_micros() - before) / count
-    return figures, 100 * min(hit_ratios)
+                figures[HITS] = min(figures[HITS], 100 * hits / len(latencies))
+    return figures, busy
+
+
+def p99_row(case: str) -> str:
+    return f"p99 of {case}, µs"
+
+
+def measure_connections(run: Run, deployment: Deployment) -> Figures:
+    count = run.scaled(CONNECTIONS, 50)
+    keys = range(run.scaled(HOT_KEYS, 100))
+    deployment.call("SET", keys)
+    before = deployment.cpu_micros()
+    for client in range(count):
+        deployment.call("GET", [keys[client % len(keys)]], client)
+    return {"CPU per connection with one GET, µs": (deployment.cpu_micros() - before) / count}
+
+
+def measure_idle(run: Run, deployment: Deployment) -> Figures:
+    time.sleep(1)  # The work that the last requests have left is not part of the idle cost.
+    wakeups, cpu, began = deployment.wakeups(), deployment.cpu_micros(), time.monotonic()
+    time.sleep(run.scaled(IDLE_SECONDS))
+    seconds = time.monotonic() - began
+    return {
+        IDLE_CPU: (deployment.cpu_micros() - cpu) / 1000 / seconds,
+        "idle wake-ups per second": (deployment.wakeups() - wakeups).total() / seconds,
+    }
 
 
 def measure(run: Run) -> Any:
-    megabytes = run.scaled(MAXMEMORY_MB, 16)
-    rows: dict[str, Rounds] = {}
-    hits: Rounds = {}
-    with contextlib.ExitStack() as stack:
-        with on_cores({int(SERVER_CORE)}):
-            deployments = start_all(run, megabytes, stack)
-        stack.enter_context(on_cores({int(LOAD_CORE)}))
-        for name, deployment in deployments.items():
-            progress(f"deployment: filling {name}")
-            tables.record(rows, name, {MEMORY: fill(deployment)})
-        deployments[DIRECT] = dataclasses.replace(deployments[OURS], proxy_ports=[])
-        for number in range(run.rounds):
-            progress(f"deployment: round {number + 1}")
-            for name in rotated(list(deployments), number):
-                figures, percent = measure_round(run, deployments[name])
-                tables.record(rows, name, figures)
-                hits.setdefault(name, []).append(percent)
+    megabytes, rate = run.scaled(MAXMEMORY_MB, 16), run.rate or RATE
+    shapes = run.selected([CLUSTER, GATEWAY, STANDALONE])
+    order = [(shape, name) for shape in shapes for name in columns(run, shape)]
+    results: dict[str, dict[str, dict[str, Rounds]]] = {it: {"rows": {}, "busy": {}} for it in shapes}
+    for number in range(run.rounds):
+        for shape, name in reversed(order) if number % 2 else order:
+            progress(f"deployment: round {number + 1}, {shape}, {name}")
+            with running(run, shape, name, megabytes) as deployment:
+                bytes_per_value = fill(deployment)
+                figures, busy = measure_requests(run, deployment, rate)
+                if shape == GATEWAY:
+                    figures |= measure_connections(run, deployment)
+                figures |= measure_idle(run, deployment) | {MEMORY: bytes_per_value}
+            tables.record(results[shape]["rows"], name, figures)
+            tables.record(results[shape]["busy"], name, busy)
     return {
         "megabytes": megabytes,
+        "room_megabytes": recipe.container_room() // MB,
+        "rate": rate,
         "value_bytes": statistics.fmean(map(len, traffic.values())),
-        "valkey": recipe.valkey(run),
-        "rows": dict(sorted(rows.items())),
-        "hits": hits,
+        "peers": {CLUSTER: recipe.valkey(run), GATEWAY: "twemproxy", STANDALONE: "memcached"},
+        "shapes": results,
     }
 
 
-def rows_against(data: Any, peer: str, *variants: str) -> dict[str, Rounds]:
-    return {
-        label: {it: rounds[it] for it in (OURS, *variants, peer) if it in rounds}
-        for label, rounds in data["rows"].items()
-        if peer in rounds
-    }
+def valid_rows(result: Any, peer: str) -> dict[str, Rounds]:
+    """One shape's rows for redpoll's variants and `peer`, without any p99 from a busy core."""
+    busy = {p99_row(case): rounds for case, rounds in result["busy"].items()}
+    rows = {}
+    for label, rounds in sorted(result["rows"].items()):
+        names = [it for it in (OURS, COMPRESSED, peer) if it in rounds]
+        if label in busy:
+            names = [it for it in names if max(busy[label][it]) <= BUSY_PERCENT_MAX]
+        if label != HITS and OURS in names:
+            rows[label] = {it: rounds[it] for it in names}
+    return rows
+
+
+def render_shape(shape: str, result: Any, peer: str) -> list[str]:
+    lines = []
+    names = result["rows"].get(MEMORY, {})
+    if peer not in names:
+        lines += [f"{peer} was not measured, because `{PROGRAMS[peer]}` was not on the PATH.", ""]
+    for other in (it for it in names if it not in (OURS, COMPRESSED)):
+        lines += tables.comparison(f"{shape}, compared with {other}", valid_rows(result, other))
+    if names and set(names) <= {OURS, COMPRESSED}:
+        lines += tables.comparison(shape, valid_rows(result, peer), has_ratio=False)
+    return lines
 
 
 def render(data: Any) -> list[str]:
     lines = tables.paragraph(f"""
-        The column *redpoll* is [the recommended cache](operating/autopilot.md#a-cache), with the
-        settings of the chart's preset: {SHARDS} shards with one replica each, `allkeys-adaptive`,
-        and clients that are spread over all nodes' gateways, so five requests in six are forwarded.
-        The Valkey cluster has the same shape, `allkeys-lru` and a cluster client, which sends each
-        request directly to its primary. twemproxy is in front of {SHARDS} Valkey primaries with one
-        replica each. memcached and the standalone nodes are {SHARDS} servers without replicas,
-        among which the client divides the keys.""")
-    memory = data["rows"][MEMORY]
-    variants = {data["valkey"]: (COMPRESSED, DIRECT), "memcached": (STANDALONE,)}
-    for peer in (it for it in memory if not it.startswith(OURS)):
-        rows = rows_against(data, peer, *variants.get(peer, ()))
-        lines += tables.comparison(f"compared with {peer}", rows)
-    for name in (it for it in PROGRAMS if it not in memory):
-        lines += [f"{name} was not measured, because `{PROGRAMS[name]}` was not on the PATH.", ""]
-    capacity = {
-        name: {"values per GB": [1024 * MB / it[0]], "GET hits, %": data["hits"][name]}
-        for name, it in memory.items()
-    }
-    lines += tables.comparison("deployment", capacity, has_ratio=False)
+        Each table compares deployments of the same shape. The column *redpoll* is
+        [the recommended cache](operating/autopilot.md#a-cache), with the settings of the chart's
+        preset: {SHARDS} shards with one replica each, and `allkeys-adaptive`. A *{CLUSTER}* sends
+        each request directly to its primary, on redpoll and on a Valkey cluster with `allkeys-lru`.
+        Clients of the *{GATEWAY}* are spread over all nodes, so five requests in six are forwarded;
+        twemproxy is in front of {SHARDS} Valkey primaries with one replica each. The *{STANDALONE}*
+        and memcached are {SHARDS} servers without replicas, among which the client divides the keys.""")
+    details: dict[str, Rounds] = {}
+    busy: dict[str, Rounds] = {}
+    for shape, result in data["shapes"].items():
+        lines += render_shape(shape, result, data["peers"][shape])
+        for name, sizes in result["rows"].get(MEMORY, {}).items():
+            capacity = [1024 * MB / it for it in sizes]
+            details[f"{shape}: {name}"] = {"values per GB": capacity, HITS: result["rows"][HITS][name]}
+            busy[f"{shape}: {name}"] = {case: [max(it[name])] for case, it in result["busy"].items()}
+    if not details:
+        return lines
+    lines += tables.comparison("deployment", details, has_ratio=False)
+    lines += tables.comparison("busy share of the core in the busiest round, %", busy, has_ratio=False)
     lines += tables.paragraph(f"""
-        CPU time and the growth of resident memory are sums over all processes, replicas and proxy
-        included. All servers share one core, so each has one worker. Every cache is full, at
-        {data["megabytes"]} MB per node. On another core, {CLIENTS} clients send {LOADS[1][0]:,}
-        requests or {LOADS[16][0]:,} pipelines a second without waiting for replies; a request costs
-        more at these rates than at saturation. GET reads recently written keys, and each SET adds a
-        key. The p99 is without pipelines. The values are generated JSON records of
+        One deployment runs at a time. Each round starts it again and fills it to
+        {data["megabytes"]} MB per node, and every second round reverses the order. Its processes
+        share one core, so each has one worker. CPU time, wake-ups and the growth of resident memory
+        are sums over all processes, replicas and proxy included. As under the chart, redpoll has an
+        `http-port`, and a container limit {data["room_megabytes"]} MB above `maxmemory`, which it
+        reads from stand-in cgroup files. The idle rows are for the full cache without clients.""")
+    lines += tables.paragraph(f"""
+        On another core, {CLIENTS} clients send {data["rate"]:,} requests or
+        {data["rate"] * LOADS[16][0]:,.0f} pipelines a second, at random times and without waiting
+        for replies; a request costs more at these rates than at saturation. GET reads recently
+        written keys, and each SET adds a key. The values are generated JSON records of
         {data["value_bytes"]:.0f} bytes on average; the gain of
         [compression](operating/compression.md) depends on the data.""")
-    set_micros = data["rows"]["CPU per SET, pipeline 1, µs"]
-    busy = {name: statistics.median(it) * LOADS[1][0] / 1e6 for name, it in set_micros.items()}
     return lines + tables.paragraph(f"""
-        The p99 includes waiting for the shared core. Unpipelined SETs keep that core
-        {busy[OURS]:.0%} busy with redpoll, and {busy[data["valkey"]]:.0%} with the Valkey cluster.
-        The column *{DIRECT}* shows the same nodes without the gateway's cost.""")
+        A latency ends when the client's kernel receives the reply. A p99 is shown only if each
+        round had at least {P99_REQUESTS_MIN:,} requests, and the core was at most
+        {BUSY_PERCENT_MAX}% busy in every round, other programs included. On a busier core, a p99
+        measures the queue for the core; a lower `--rate` avoids that.""")
 
 
 def headline(data: Any) -> str:
-    def span(peer: str, figure: str) -> str:
-        return tables.span(it for row, it in rows_against(data, peer).items() if figure in row)
-
-    titles = {data["valkey"]: "a Valkey cluster with a cluster client", "twemproxy": "twemproxy"}
-    return "; ".join(
-        f"relative to {title}, CPU time is {span(peer, 'CPU')}, p99 {span(peer, 'p99')}, and "
-        f"memory {span(peer, MEMORY)}"
-        for peer, title in titles.items()
-        if peer in data["rows"][MEMORY]
-    )
+    prefixes = {"CPU time": "CPU per", "p99": "p99", "idle CPU time": IDLE_CPU, "memory": MEMORY}
+    parts = []
+    for shape, title in TITLES.items():
+        rows = valid_rows(data["shapes"][shape], data["peers"][shape])
+        compared = {label: it for label, it in rows.items() if tables.better_peer(it)}
+        spans = []
+        for figure, prefix in prefixes.items():
+            found = [it for label, it in compared.items() if label.startswith(prefix)]
+            # A range without the cases that filled the core would look better than it is.
+            is_partial = figure == "p99" and len(found) < len(data["shapes"][shape]["busy"])
+            spans.append(f"{figure} {tables.span(found) if found and not is_partial else 'not measured'}")
+        if compared:
+            parts.append(f"{title}: {', '.join(spans)}")
+    return "; ".join(parts)
 
 
 SECTION = Section("deployment", "The recommended cache", measure, render, headline)

@@ -34,6 +34,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add("--render", action="store_true", help="with --publish: write the page without measuring")
     add("--traces", type=pathlib.Path, help="the directory of the traces for --suite traces")
     add("--values", type=pathlib.Path, help="the values for the suites compression and documents")
+    add("--rate", type=positive, help="requests per second, for --suite deployment")
     add("--update", action="store_true", help="with --suite: replace these sections of the page")
     add("--results", default=STORE, help="with --publish: the directory of the raw results")
 
@@ -87,7 +88,8 @@ def prepare(options: argparse.Namespace) -> Run:
         drop_from_page_cache(shlex.split(template)[0])
     rounds = options.rounds or published.MIN_ROUNDS
     only = aliases.resolve_rows(options.only)
-    run = Run(templates, rounds, options.scale, only, options.traces, options.values, against=against)
+    run = Run(templates, rounds, options.scale, only, options.traces, options.values)
+    run = dataclasses.replace(run, against=against, rate=options.rate)
     if options.publish or options.update:
         if options.keys or options.pipelines or options.quick:
             progress("--keys, --pipelines and --quick have no effect on the published page")

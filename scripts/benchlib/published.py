@@ -125,9 +125,10 @@ also with both peers; `large-key` measures only redpoll.
 | option | effect on a section |
 |---|---|
 | `--against COMMAND` | adds a server, which counts as a peer; the command contains `{port}` and `{dir}`. `deployment`, `outages`, `scaling` and `guarantee` take only builds of redpoll. `threads`, `documents`, `flow-control`, `traces` and `gateway` take no other server |
-| `--only 'TEXT;…'` | selects rows of `outages`, `cpu`, `commands`, `scaling`, `scripting`, `shapes`, `replication`, `flow-control`, `guarantee`, `traces`, `tail` and `neighbours` |
+| `--only 'TEXT;…'` | selects rows of `outages`, `cpu`, `commands`, `scaling`, `scripting`, `shapes`, `replication`, `flow-control`, `guarantee`, `traces`, `tail` and `neighbours`, and the tables `cluster client`, `gateway` and `standalone nodes` of `deployment` |
 | `--pipelines N,…` | sets the pipeline depths of `cpu`, `commands` and `scripting`. The last two end each pipeline with one more request, whose CPU time counts |
 | `--keys N` | sets the number of keys of `recovery`, `cpu`, `scaling`, `keys`, `snapshot`, `slots` and `tail` |
+| `--rate N` | sets the requests per second of `deployment`, which omits a p99 if the servers' core was more than 60% busy |
 | `--scale FACTOR`, `--rounds N` | multiplies the amount of work; sets the number of rounds |
 
 `--keys` and `--pipelines` have no effect with `--publish` or `--update`. `--suite` also takes these aliases, and

@@ -2,9 +2,11 @@
 
 import contextlib
 import copy
+import pathlib
 import re
 import shlex
 import subprocess
+import tempfile
 from collections.abc import Iterator
 from dataclasses import dataclass
 
@@ -59,6 +61,27 @@ def settings(name: str, maxmemory: int) -> dict[str, str]:
         return found
     own = {"maxmemory-policy": "allkeys-lru", "repl-diskless-load": "flush-before-load"}
     return {it: found[it] for it in COMMON_SETTINGS} | own
+
+
+def container_room() -> int:
+    """The bytes between `maxmemory` and the container's memory limit, with the chart's defaults."""
+    values = (ROOT / "packaging/helm/values.yaml").read_text()
+    size, unit = re.findall(r"(?m)^  limits:\n    memory: (\d+)([MG])i", values)[0]
+    percent = int(re.findall(r"(?m)^  maxmemory: (\d+)%", values)[0])
+    return (int(size) << (30 if unit == "G" else 20)) * (100 - percent) // 100
+
+
+@contextlib.contextmanager
+def container(maxmemory: int) -> Iterator[str]:
+    """A `cgroup-dir` that shows a full node with as much room as the chart leaves it.
+
+    The room is not scaled with `maxmemory`, because it decides how often a node reads these files.
+    """
+    with tempfile.TemporaryDirectory(prefix="redpoll-bench-") as directory:
+        pathlib.Path(directory, "memory.max").write_text(f"{maxmemory + container_room()}\n")
+        pathlib.Path(directory, "memory.current").write_text(f"{maxmemory}\n")
+        pathlib.Path(directory, "memory.stat").write_text(f"anon {maxmemory}\n")
+        yield directory
 
 
 def options(config: dict[str, str]) -> str:

@@ -33,6 +33,7 @@ class Run:
     pipelines: Sequence[int] = ()
     # The names of the servers that `--against` has added.
     against: Sequence[str] = ()
+    rate: int | None = None
 
     def scaled(self, count: int, least: int = 1) -> int:
         return max(least, int(count * self.scale))

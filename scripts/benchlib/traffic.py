@@ -5,9 +5,11 @@ import collections
 import contextlib
 import functools
 import json
+import math
 import random
 import select
 import socket
+import struct
 import time
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
@@ -16,6 +18,11 @@ from .client import BenchError
 from .failover import SHARDS, slot_of
 
 FIRST_SLOTS = [16384 * it // SHARDS for it in range(SHARDS)]
+# Linux's socket option, which Python does not name, and the format of its timestamps.
+SO_TIMESTAMPNS = 35
+TIMESPEC = struct.Struct("ll")
+# The delay that the generator makes up for. After a longer stall, catching up would be a burst.
+BACKLOG_SECONDS_MAX = 0.001
 # The requests that a client sends at once, by connection.
 Pipeline = dict[socket.socket, list[bytes]]
 
@@ -70,6 +77,7 @@ def connect(ports: Sequence[int], stack: contextlib.ExitStack) -> list[socket.so
     links = [stack.enter_context(socket.create_connection(("127.0.0.1", it), 60)) for it in ports]
     for link in links:
         link.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        link.setsockopt(socket.SOL_SOCKET, SO_TIMESTAMPNS, 1)
     return links
 
 
@@ -84,42 +92,59 @@ def pipeline(
     return routed
 
 
-def send(protocol: Protocol, pipelines: list[Pipeline], rate: int = 1) -> tuple[list[float], int]:
-    """Sends `rate` pipelines a second without waiting for replies.
+def receive(link: socket.socket) -> tuple[bytes, int]:
+    """The available bytes, and the time in nanoseconds at which the kernel received the last."""
+    data, ancillary, _, _ = link.recvmsg(1 << 16, socket.CMSG_SPACE(TIMESPEC.size))
+    # The kernel turns timestamps on a moment after the first socket has requested them.
+    if not ancillary:
+        return data, time.time_ns()
+    seconds, nanos = TIMESPEC.unpack(ancillary[0][2])
+    return data, seconds * 10**9 + nanos
 
-    Returns the requests' sorted latencies in milliseconds, and the number of hits. A latency counts
-    from the send, so it excludes the time by which the generator was late.
+
+def send(
+    protocol: Protocol, pipelines: list[Pipeline], rate: float = math.inf
+) -> tuple[list[float], int]:
+    """Sends `rate` pipelines a second, as a Poisson process, without waiting for replies.
+
+    Returns the requests' sorted latencies in milliseconds, and the number of hits. A latency lasts
+    from the send until the kernel has the reply, so it excludes the generator's own delays.
     """
     links = {link.fileno(): link for it in pipelines for link in it}
-    sent: dict[int, collections.deque[float]] = {it: collections.deque() for it in links}
+    sent: dict[int, collections.deque[int]] = {it: collections.deque() for it in links}
     total = sum(len(requests) for it in pipelines for requests in it.values())
     latencies: list[float] = []
     hits = position = 0
     # The connections on which a reply has arrived only in part.
     incomplete: set[int] = set()
+    rng = random.Random(1)
     with select.epoll() as poll:
         for descriptor in links:
             poll.register(descriptor, select.EPOLLIN)
-        began = time.perf_counter()
+        due = time.monotonic()
         while len(latencies) < total or incomplete:
-            if position < len(pipelines) and time.perf_counter() >= began + position / rate:
-                for link, requests in pipelines[position].items():
-                    sent[link.fileno()].extend([time.perf_counter()] * len(requests))
-                    link.sendall(b"".join(requests))
-                position += 1
-            timeout = 0 if position < len(pipelines) else 60
-            if not (events := poll.poll(timeout)) and timeout:
+            is_sending = position < len(pipelines)
+            # Sleeping in the poll instead would charge the servers for waking this process.
+            if is_sending and (early := due - time.monotonic()) > 0:
+                time.sleep(early)
+            if not (events := poll.poll(0 if is_sending else 60)) and not is_sending:
                 raise BenchError("a cache has stopped replying")
             for descriptor, _ in events:
-                replies = links[descriptor].recv(1 << 16)
-                now = time.perf_counter()
+                replies, arrival = receive(links[descriptor])
                 if not replies or protocol.error_mark in replies:
                     raise BenchError(f"a cache replied {replies[-200:]!r}")
                 for _ in range(sum(map(replies.count, protocol.reply_marks))):
-                    latencies.append(1000 * (now - sent[descriptor].popleft()))
+                    latencies.append((arrival - sent[descriptor].popleft()) / 1e6)
                 hits += replies.count(b"{")
                 if replies.endswith(b"\n"):
                     incomplete.discard(descriptor)
                 else:
                     incomplete.add(descriptor)
+            if is_sending:
+                for link, requests in pipelines[position].items():
+                    data = b"".join(requests)
+                    sent[link.fileno()].extend([time.time_ns()] * len(requests))
+                    link.sendall(data)
+                position += 1
+                due = max(due, time.monotonic() - BACKLOG_SECONDS_MAX) + rng.expovariate(rate)
     return sorted(latencies), hits
