@@ -58,9 +58,9 @@ def render(data: Any) -> list[str]:
         One idle node has {data["keys"]:,} generated JSON records of {data["value_bytes"]:.0f} bytes
         on average, and may use all cores. It saves them to the disk of `TMPDIR`, and loads them
         from the page cache. The full sync is diskless on both sides, as in the recommended cache,
-        and counts from REPLICAOF until the new replica serves the data. In such a sync, Redis 8.8
-        sends the values uncompressed, which is fast on the loopback interface. redpoll and Valkey
-        compress them, because `rdbcompression` is on by default.""")
+        and counts from REPLICAOF until the new replica serves the data. In such a sync, redpoll and
+        Redis 8.8 send the values uncompressed, which is fast on the loopback interface. Valkey
+        compresses them, because `rdbcompression` is on by default.""")
 
 
 def headline(data: Any) -> str:

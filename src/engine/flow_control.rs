@@ -6,13 +6,12 @@ use super::worker::Worker;
 use crate::commands::admission;
 use crate::resp::RawRequest;
 use crate::spec::{Flags, Plan};
+use crate::state::replication::reads::SENTINEL_CHANNEL;
 use crate::state::replication::writer_queue::Estimate;
 use crate::state::{ClientFlags, Server};
 
 /// The number of requests that are examined: the most that one batch can run.
 const EXAMINED_MAX: usize = 64;
-/// Sentinels publish here on the connection with which they detect failures.
-const SENTINEL_CHANNEL: &[u8] = b"__sentinel__:hello";
 
 impl Session {
     /// Whether the next batch must wait for its turn. While replicas keep up, this loads one flag.

@@ -1,6 +1,7 @@
 //! The execution engine (layer 7): sessions, batches, blocking and eviction. It uses no sockets. A
 //! session takes bytes and returns bytes, so tests can run the whole engine in-process.
 
+mod allocations;
 mod apply;
 mod batch;
 mod clients;
@@ -23,12 +24,13 @@ mod turn;
 mod wait;
 pub mod worker;
 
+pub use allocations::allocated_bytes;
 pub use apply::ParallelApply;
 pub use clients::evict_clients;
 pub use clock::{Clock, unix_millis, unix_time};
 pub use coroutines::{Coroutines, Suspended};
-pub use eviction::{EvictionContext, EvictionDriver};
-pub use expiry::expire_step;
+pub use eviction::{EvictionContext, EvictionDriver, needs_background_eviction};
+pub use expiry::{expire_step, may_expire};
 pub use replay::{Replay, ReplayError};
 pub use session::Session;
 pub use turn::Progress;

@@ -7,7 +7,7 @@ use arc_swap::{ArcSwap, Cache};
 
 use super::expiry::{self, ExpiryAssist};
 use super::stage::{View, WorkerRefs};
-use super::{Clock, EvictionDriver, evict_clients};
+use super::{Clock, EvictionContext, EvictionDriver, evict_clients};
 use crate::base::Rng;
 use crate::cluster::ClusterView;
 use crate::commands::{CommandRecorder, Table};
@@ -82,6 +82,19 @@ impl Worker {
             suspender: None,
         };
         (&mut self.eviction, refs)
+    }
+
+    /// Whether [`Worker::refill_reserve`] has work.
+    #[inline]
+    #[must_use]
+    pub fn is_refill_due(&self) -> bool {
+        self.eviction.is_refill_due(&self.server)
+    }
+
+    /// Evicts a few keys, so that the next writes find room. Call it after replies were sent.
+    pub fn refill_reserve(&mut self) {
+        let (driver, WorkerRefs { server, settings, lane, clock, rng, .. }) = self.lend();
+        driver.refill_reserve(EvictionContext { server, settings, lane, clock, rng });
     }
 
     /// Helps with the backlog of active expiry, if any, after a batch that began at `began`.

@@ -69,6 +69,10 @@ impl Outages {
         settings.outage_timeout().since(age)
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.by_node.is_empty()
+    }
+
     /// The nodes that have an outage.
     pub fn nodes(&self) -> impl Iterator<Item = NodeId> {
         self.by_node.keys().flatten().copied()

@@ -293,6 +293,12 @@ impl Keyspace {
         queues.clean(self, slots * ITEMS_PER_SLOT) || is_more
     }
 
+    /// Whether [`Keyspace::maintain_queues`] has work. It takes no lock.
+    #[must_use]
+    pub fn queues_need_maintenance(&self) -> bool {
+        self.queues.load().as_ref().is_some_and(|queues| queues.needs_maintenance(self))
+    }
+
     /// The adaptive eviction policy. Batches report to it in mode [`LruMode::Adaptive`].
     #[inline]
     #[must_use]

@@ -66,6 +66,11 @@ impl Pacer {
         self.debt.fetch_max(0, Relaxed);
     }
 
+    /// Cancels the debt or the credit, because nothing has expired.
+    pub(super) fn reset(&self) {
+        self.debt.store(0, Relaxed);
+    }
+
     pub(super) fn record(&self, Progress { scanned, freed }: Progress) {
         self.scanned.fetch_add(scanned, Relaxed);
         self.debt.fetch_add(freed as i64 * FREED_FACTOR - scanned as i64, Relaxed);

@@ -43,6 +43,11 @@ impl ExpirySchedule {
         is_due
     }
 
+    /// Whether any block is due.
+    pub(super) fn is_due(&self, now: Millis) -> bool {
+        self.0.iter().any(|time| Millis(time.load(Ordering::Relaxed)).is_over(now))
+    }
+
     /// Marks all slots as due.
     pub(super) fn fill(&self) {
         self.0.iter().for_each(|time| time.store(0, Ordering::Relaxed));

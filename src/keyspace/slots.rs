@@ -69,6 +69,11 @@ impl Keyspace {
         self.pins.lock.read()
     }
 
+    /// Like [`Keyspace::pin_cells`], unless that would wait.
+    pub(super) fn try_pin_cells(&self) -> Option<RwLockReadGuard<'_, ()>> {
+        self.pins.lock.try_read()
+    }
+
     /// Records that a [`super::Shrinker`] runs, so that debug builds check every access to a slot.
     pub(super) fn expect_shrinking(&self) {
         if cfg!(debug_assertions) {

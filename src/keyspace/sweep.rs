@@ -114,6 +114,18 @@ impl<F> Step<'_, F> {
 }
 
 impl Sweeper {
+    /// Returns whether a round would find work. If not, this cancels the pacer's debt, as that
+    /// round would. It waits for no lock.
+    pub fn check_schedule(&self, keyspace: &Keyspace, now: Millis) -> bool {
+        let is_unfinished = |round: &Round| round.running > 0 || !round.suspended.is_empty();
+        let is_due = keyspace.allocated_databases().any(|database| database.schedule.is_due(now))
+            || self.round.try_lock().is_none_or(|round| is_unfinished(&round));
+        if !is_due {
+            self.pacer.reset();
+        }
+        is_due
+    }
+
     /// Visits about `visits` buckets and slots. `removed` is called for each deletion under the
     /// slot's lock, so that the caller propagates deletions in order. The caller must hold the
     /// keyspace lock, and no slot lock.

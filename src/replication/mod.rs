@@ -17,6 +17,7 @@
 //! - [`origin`]: whether the primary is redpoll, Redis or Valkey.
 //! - [`transfer`]: the framing of a full sync's snapshot.
 
+pub mod batching;
 pub mod catch_up;
 pub mod failover;
 pub mod flow_control;

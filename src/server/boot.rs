@@ -21,6 +21,7 @@ use super::control::config_file::{self, ConfigFile, Loaded};
 use super::control::cron::Cron;
 use super::control::turns::Scheduler;
 use super::control::unsupported::{self, Unsupported};
+use super::control::wakeups::{Sleepers, Wakeups};
 use super::control::{ControlError, ControlLoop, Signals, certificates, shared_config};
 use super::files::file_writer::FileWriter;
 use super::files::{dir, leftovers};
@@ -155,12 +156,20 @@ fn serve(loaded: Loaded, mode: Mode) -> Result<(), StartError> {
     let membership =
         hard_state.map(|file| StandaloneMember::new(&server, replication.replicator(), file));
     let (workers, threads) = start_workers(&server, replication.replicator())?;
-    let aof = AppendOnly::start(&server, loads_aof).map_err(StartError::Thread)?;
-    let (background, defrag, budget) = start_maintenance(&server).map_err(StartError::Thread)?;
+    let mut sleepers = Sleepers {
+        aof: AppendOnly::start(&server, loads_aof).map_err(StartError::Thread)?,
+        background: BackgroundThread::start(Arc::clone(&server)).map_err(StartError::Thread)?,
+        defrag: DefragThread::start(&server).map_err(StartError::Thread)?,
+        budget: BudgetThread::start(&server).map_err(StartError::Thread)?,
+        compression,
+        workers: Arc::clone(&workers),
+        replication: Arc::clone(&replication.replicator().ticks),
+        autopilot: Arc::default(),
+    };
     let run_control = prepare_control()?;
     let listeners = Listeners::start(Arc::clone(&server), Arc::clone(&workers), listeners);
     log_listening(&server, workers.len(), &where_to);
-    let result = run_control(ControlLoop {
+    let control = ControlLoop {
         server: Arc::clone(&server),
         turns: Scheduler::default(),
         listeners,
@@ -178,7 +187,9 @@ fn serve(loaded: Loaded, mode: Mode) -> Result<(), StartError> {
         saver: Saver::new(),
         ending: None,
         supervisor: Supervisor::find(&server.settings.load()),
-    });
+    };
+    let result = run_control(control, Wakeups::new(&mut sleepers));
+    let Sleepers { aof, background, defrag, budget, compression, .. } = sleepers;
     replication.stop();
     stop_workers(&workers, threads);
     background.stop();
@@ -244,13 +255,14 @@ fn log_listening(server: &Server, workers: usize, addresses: &str) {
 }
 
 /// Installs the signal handlers, and returns the function that runs the control loop.
-fn prepare_control() -> Result<impl FnOnce(ControlLoop) -> Result<(), StartError>, StartError> {
+fn prepare_control()
+-> Result<impl FnOnce(ControlLoop, Wakeups<'_>) -> Result<(), StartError>, StartError> {
     let runtime = Builder::new_current_thread().enable_all().build().map_err(StartError::Thread)?;
     let signals = Signals::install(&runtime)?;
-    Ok(move |control: ControlLoop| {
+    Ok(move |control: ControlLoop, wakeups: Wakeups<'_>| {
         let server = Arc::clone(&control.server);
         let local = tokio::task::LocalSet::new();
-        let result = local.block_on(&runtime, control.run(signals));
+        let result = local.block_on(&runtime, control.run(signals, wakeups));
         // Kill scripts, since other threads may wait for them. Their partial writes are not saved.
         server.scripts.kill_all();
         Ok(result?)
@@ -344,13 +356,6 @@ fn os_name() -> String {
     let kind = read("/proc/sys/kernel/ostype");
     let release = read("/proc/sys/kernel/osrelease");
     format!("{kind} {release} {}", std::env::consts::ARCH)
-}
-
-fn start_maintenance(
-    server: &Arc<Server>,
-) -> io::Result<(BackgroundThread, DefragThread, BudgetThread)> {
-    let background = BackgroundThread::start(Arc::clone(server))?;
-    Ok((background, DefragThread::start(server)?, BudgetThread::start(server)?))
 }
 
 fn stop_workers(workers: &[WorkerHandle], threads: Vec<JoinHandle<()>>) {

@@ -22,6 +22,8 @@ mod readiness;
 mod replication;
 mod sentinel;
 mod snapshot;
+mod ticks;
+mod timer;
 mod workers;
 
 #[cfg(fuzzing)]

@@ -9,7 +9,7 @@ use super::Server;
 /// The part of defragmentation that runs on the threads of writers.
 pub trait DefragHelper: Debug + Send + Sync {
     /// See [`Defragmentation::help`].
-    fn help(&self, server: &Server, lane: usize);
+    fn help(&self, server: &Server, lane: usize, allocated: u64);
 }
 
 /// The shared state of defragmentation. INFO describes the statistics.
@@ -29,12 +29,11 @@ pub struct Defragmentation {
 
 impl Defragmentation {
     /// Reclaims memory on the calling thread if resident memory is too far above `maxmemory`, in
-    /// proportion to what the thread has allocated. The thread must hold neither its lane nor a
-    /// slot lock.
-    #[inline]
-    pub fn help(&self, server: &Server, lane: usize) {
+    /// proportion to the bytes that the thread has `allocated`. The thread must hold neither its
+    /// lane nor a slot lock.
+    pub fn help(&self, server: &Server, lane: usize, allocated: u64) {
         if let Some(helper) = self.helper.get() {
-            helper.help(server, lane);
+            helper.help(server, lane, allocated);
         }
     }
 }

@@ -2,11 +2,11 @@
 //! large values and empties slots that this node has lost.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use parking_lot::{Condvar, Mutex};
+use parking_lot::Mutex;
 
+use super::Wakeup;
 use crate::base::{Slot, SlotSet};
 use crate::cluster::ClusterView;
 use crate::keyspace::{Garbage, Table};
@@ -31,7 +31,8 @@ pub struct LazyFree {
     pending: AtomicUsize,
     freed: AtomicU64,
     pending_bytes: AtomicU64,
-    arrived: Condvar,
+    /// The event on which the background thread sleeps.
+    pub wakeup: Wakeup,
 }
 
 /// Pending work for the background thread.
@@ -44,7 +45,8 @@ pub struct LazyFreeWork {
 }
 
 impl LazyFreeWork {
-    fn is_empty(&self) -> bool {
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
         self.garbage.is_empty() && self.lost_slots.is_empty()
     }
 }
@@ -69,6 +71,9 @@ fn is_lost(view: &ClusterView, slot: Slot) -> bool {
 impl LazyFree {
     /// Queues values to be freed.
     pub fn enqueue(&self, garbage: Vec<Garbage>) {
+        if garbage.is_empty() {
+            return;
+        }
         let bytes: usize = garbage.iter().map(Garbage::bytes).sum();
         let objects = garbage.iter().map(objects).sum();
         self.pending.fetch_add(objects, Ordering::Relaxed);
@@ -77,7 +82,7 @@ impl LazyFree {
             waiting if waiting.is_empty() => *waiting = garbage,
             waiting => waiting.extend(garbage),
         }
-        self.arrived.notify_one();
+        self.wakeup.notify();
     }
 
     /// Frees values on the calling thread. They count as pending meanwhile, so that a memory sample
@@ -100,7 +105,7 @@ impl LazyFree {
         slots.iter().for_each(|slot| undeleted.insert(*slot));
         drop(undeleted);
         self.waiting.lock().lost_slots.extend(slots);
-        self.arrived.notify_one();
+        self.wakeup.notify();
     }
 
     /// The queued slots that are still to be emptied.
@@ -120,12 +125,9 @@ impl LazyFree {
         is_queued && is_lost(&published.load(), slot)
     }
 
-    /// Takes a portion of the pending work, waiting up to `timeout` if there is none.
-    pub fn collect(&self, timeout: Duration) -> LazyFreeWork {
+    /// Takes a portion of the pending work.
+    pub fn collect(&self) -> LazyFreeWork {
         let mut waiting = self.waiting.lock();
-        if waiting.is_empty() {
-            self.arrived.wait_for(&mut waiting, timeout);
-        }
         let from = waiting.garbage.len().saturating_sub(BATCH_MAX);
         let garbage = waiting.garbage.split_off(from);
         if waiting.garbage.is_empty() {
@@ -276,7 +278,7 @@ mod tests {
         let queue = thrown((0..10_000).map(|_| entry()).collect());
         let mut seen = 0;
         while seen < 10_000 {
-            seen += queue.collect(Duration::ZERO).garbage.len();
+            seen += queue.collect().garbage.len();
         }
         assert!(queue.waiting.lock().garbage.capacity() <= BATCH_MAX);
     }

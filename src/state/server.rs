@@ -242,6 +242,13 @@ impl Server {
         self.memory.load()
     }
 
+    /// Like [`Server::read_memory`], for a caller that has just changed the use of memory.
+    #[must_use]
+    pub fn sample_memory(&self, now: Millis) -> Resources {
+        self.memory.read_if_older(Millis::ZERO, now, self);
+        self.memory.load()
+    }
+
     /// The number of a thread's lane of the keyspace lock, which also indexes its statistics.
     #[must_use]
     pub fn lane(&self, lane: Lane) -> usize {

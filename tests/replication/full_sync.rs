@@ -355,3 +355,28 @@ fn flushdb_drops_the_old_dataset_before_the_transfer() {
         assert_eq!(replica.client().run("DBSIZE").int(), 1);
     }
 }
+
+#[test]
+fn only_syncs_that_become_files_are_compressed() {
+    const BYTES: i64 = 1 << 20;
+    let sent_for = |diskless, request: &dyn Fn(&TestServer)| {
+        let primary = start(Redpoll, &["--repl-diskless-sync", diskless]);
+        assert!(primary.client().call(&["SET", "k", &"x".repeat(BYTES as usize)]).is_ok());
+        request(&primary);
+        number(&primary, "total_net_repl_output_bytes")
+    };
+    let replicate = |primary: &TestServer| {
+        let replica = start(Redpoll, &[]);
+        replicate_from(&replica, primary.port());
+        expect_equal(primary, &[&replica]);
+    };
+    let back_up = |primary: &TestServer| {
+        let mut client = primary.client();
+        client.check("REPLCONF capa eof => +OK\nREPLCONF rdb-only 1 => +OK");
+        client.send(b"SYNC\r\n").expect("an open connection");
+        assert!(client.read_to_close().expect("a snapshot").starts_with(b"$EOF:"));
+    };
+    assert!(sent_for("yes", &replicate) > BYTES);
+    assert!(sent_for("no", &replicate) < BYTES / 10);
+    assert!(sent_for("yes", &back_up) < BYTES / 10);
+}

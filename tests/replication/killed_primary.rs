@@ -8,7 +8,7 @@ use support::{Client, TestServer, Value, eventually, expect_ok, tls};
 use super::nodes::{is_linked, replicate_from, start, wait_until_in_sync};
 
 /// A primary, and a replica that receives its stream. The key `n` is 0.
-fn pair(workers: &str) -> (TestServer, TestServer) {
+pub(super) fn pair(workers: &str) -> (TestServer, TestServer) {
     let primary = start(Redpoll, &["--worker-threads", workers]);
     let replica = start(Redpoll, &[]);
     replicate_from(&replica, primary.port());
@@ -25,7 +25,7 @@ fn final_value(replica: &TestServer) -> Option<i64> {
     (!value.is_null()).then(|| value.text().parse().expect("a number"))
 }
 
-fn with_and_without_tls(test: impl Fn()) {
+pub(super) fn with_and_without_tls(test: impl Fn()) {
     for choose in [tls::disable, tls::enable] {
         let _choice = choose();
         test();

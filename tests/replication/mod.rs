@@ -3,6 +3,7 @@
 
 mod acknowledged_writes;
 mod admission;
+mod batches;
 mod clusters;
 mod databases;
 mod empty_primary;

@@ -1,10 +1,12 @@
-//! A node that runs out of threads, descriptors or memory, and the files that a killed one leaves.
+//! A node that runs out of threads, descriptors or memory, the files that a killed one leaves, and
+//! the wake-ups of an idle one.
 
 mod descriptors;
 mod large_strings;
 mod leftovers;
 mod slow_readers;
 mod threads;
+pub mod wakeups;
 
 use support::TestServer;
 

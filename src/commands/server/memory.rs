@@ -147,7 +147,7 @@ pub const MEMORY_DOCTOR: Command = Command::new(
 );
 
 fn memory_doctor(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> CmdResult<Reply> {
-    let memory = cx.server.memory.load();
+    let memory = cx.server.read_memory(cx.now);
     let peak = cx.server.stats.peak_memory_bytes.load(Ordering::Relaxed);
     let mut findings = Vec::new();
     if memory.allocated < DOCTOR_MIN {

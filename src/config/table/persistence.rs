@@ -33,7 +33,8 @@ macro_rules! persistence {
             /// Reject writes after a failed background save, so that the failure is noticed.
             stop_writes_on_bgsave_error: bool = true, YesNo, AtRuntime + SHARED;
 
-            /// Compress strings in snapshots.
+            /// Compress strings in snapshot files, backups and DUMP payloads. A diskless sync to a
+            /// replica is never compressed.
             rdbcompression: bool = true, YesNo, AtRuntime + SHARED;
 
             /// Write and verify a checksum over the whole snapshot.

@@ -25,7 +25,7 @@ use self::pool::Pool;
 use self::round::{PARTITIONS, Round};
 use super::session::Session;
 use super::worker::Worker;
-use super::{eviction, serve};
+use super::{allocations, eviction, serve};
 use crate::keyspace::KeyspaceGuard;
 use crate::state::conditions::Condition;
 use crate::state::lanes::APPLY_THREADS_MAX;
@@ -281,9 +281,8 @@ fn after_round(job: &Job, worker: &mut Worker) {
         serve::separately(worker, ready);
     }
     let limit = worker.settings().maxmemory;
-    if limit > 0 {
-        eviction::help_defragment_stream(&worker.server, limit, worker.index);
-    }
+    let server = &worker.server;
+    allocations::report(server, worker.index, || eviction::helps_defragment(server, limit, true));
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! Enforcement of `maxmemory` for a planned batch.
 
 use crate::commands::Retry;
+use crate::engine::allocations;
 use crate::engine::eviction::{self, Allowance, EvictionContext, EvictionDriver, Headroom};
 use crate::engine::plan::{Batch, Step};
 use crate::engine::stage::WorkerRefs;
@@ -53,18 +54,14 @@ impl Batch<'_> {
         {
             server.keyspace.adaptive().maintain(&server.keyspace, lane, refs.rng);
         }
+        let helps = || eviction::helps_defragment(server, settings.maxmemory, client.is_trusted());
+        allocations::report(server, lane, helps);
         if client.is_trusted() {
-            if settings.maxmemory > 0 {
-                eviction::help_defragment_stream(server, settings.maxmemory, lane);
-            }
             return None;
         }
-        if settings.maxmemory > 0 {
-            server.defrag.help(server, lane);
-            if self.isolate_oversized(refs) {
-                refs.conditions |= Condition::OUT_OF_MEMORY;
-                return None;
-            }
+        if settings.maxmemory > 0 && self.isolate_oversized(refs) {
+            refs.conditions |= Condition::OUT_OF_MEMORY;
+            return None;
         }
         let turn = EvictionContext { server, settings, lane, clock, rng: refs.rng };
         let mut wanted = None;

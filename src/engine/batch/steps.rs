@@ -156,11 +156,24 @@ pub(super) fn run(
     if ran.need.is_some() {
         ran.record_log_end(cx);
     }
+    if cx.conditions.contains(Condition::REPLICA)
+        && !cx.client.is_trusted()
+        && steps[..ran.taken].iter().any(reads_data)
+    {
+        cx.server.replication.reads.note();
+    }
     let is_unchanged = cx.observers.contains(Observers::LOGGED) && cx.effects.journal.is_empty();
     if is_unchanged && steps[..ran.taken].iter().any(is_write) {
         ran.observed_offset = cx.server.log.end();
     }
     ran
+}
+
+/// Whether a request has run, and may have read the dataset.
+fn reads_data(step: &Step<'_>) -> bool {
+    let is_script = step.command.is_some_and(|it| it.spec.plan == Plan::Script);
+    step.called
+        && (step.flags.contains(Flags::READONLY) || step.end_key > step.first_key || is_script)
 }
 
 /// Whether a request is a write, or a script or transaction that may have one.

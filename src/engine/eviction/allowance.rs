@@ -4,19 +4,10 @@
 //! requests does not predict its growth. The batch therefore ends when it has allocated more than
 //! its worker has made room for. The next batch evicts again.
 
-use tikv_jemalloc_ctl::thread::{ThreadLocal, allocatedp};
+use crate::engine::allocations::allocated_bytes as allocated;
 
 /// What a batch may allocate beyond the size of its requests: two slabs.
 const UNPLANNED_MAX: u64 = 128 * 1024;
-
-thread_local! {
-    /// jemalloc's count of the bytes that this thread has allocated.
-    static ALLOCATED: Option<ThreadLocal<u64>> = allocatedp::read().ok();
-}
-
-fn allocated() -> u64 {
-    ALLOCATED.with(|counter| counter.map_or(0, ThreadLocal::get))
-}
 
 /// The count of the thread's allocated bytes at which a batch ends.
 #[derive(Clone, Copy, Debug)]

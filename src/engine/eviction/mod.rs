@@ -1,5 +1,6 @@
-//! Key eviction for `maxmemory`. Before a batch runs, its worker evicts keys until the batch's
-//! writes fit.
+//! Key eviction for `maxmemory`. After it has sent the replies to writes, a worker evicts a few
+//! keys to refill a small *reserve* below the limit, so most writes find room. Before a batch that
+//! does not fit, the worker evicts until it does.
 //!
 //! Workers see each other's memory growth at once (see [`crate::keyspace::MemoryAccounting`]). Near
 //! the limit they also sample the allocator periodically. `maxmemory-eviction-tenacity` bounds the
@@ -22,10 +23,11 @@ use crate::keyspace::{Criteria, Eviction, Evictor, Order, Reservation};
 use crate::replication::Journal;
 use crate::resp::Encoder;
 use crate::state::conditions::Condition;
+use crate::state::metrics::memory::growth_per_sample;
 use crate::state::{Client, ClientFlags, Server};
 
-/// The interval between allocator samples near the limit. It is short enough that little memory can
-/// escape the accounting in between.
+/// The interval between allocator samples near the limit, while memory grows fast. It is short
+/// enough that little memory can escape the accounting in between.
 const READ_EVERY: Millis = Millis(5);
 /// The interval is at least this multiple of a sample's duration, so that samples delay fewer
 /// requests than the 99th percentile would show.
@@ -38,10 +40,14 @@ const NEAR: u64 = 32;
 /// The most that is evicted in advance for several requests. Their size overstates what they need
 /// if they also delete or overwrite values.
 const EVICTED_AHEAD_MAX: u64 = 128 * 1024;
-/// Writers keep `1 / RESERVE` of the limit free, up to [`RESERVE_MAX`]: see [`reserve_to_keep`].
+/// Writers keep `1 / RESERVE` of the limit free, up to [`RESERVE_MAX`]: see [`reserve`].
 const RESERVE: u64 = 1024;
 const RESERVE_MAX: u64 = 1024 * 1024;
-/// A batch refills the reserve by at most this multiple of the bytes that it needs.
+/// The reserve is refilled once it lacks the bytes of this many keys. One key alone would cost
+/// several times as much, because the code and its data would have left the processor's caches.
+const REFILL_KEYS: u64 = 16;
+/// A batch that does not fit refills the reserve by at most this multiple of the bytes that it
+/// needs.
 const REFILL_FACTOR: u64 = 2;
 /// Usage may exceed the limit by `1 / SLACK` of it before writers ignore a round's time limit.
 const SLACK: u64 = 64;
@@ -79,6 +85,8 @@ pub struct EvictionDriver {
     limit: u64,
     /// The lowest usage that this thread has seen under that limit.
     lowest: u64,
+    /// After a write near the limit, the usage above which the reserve is refilled.
+    refill_above: Option<u64>,
 }
 
 /// The reason why an eviction round ended.
@@ -117,15 +125,54 @@ impl EvictionDriver {
         if postponed_by(turn.server, turn.settings).is_some() {
             return Headroom::Enough; // the batch waits instead if memory is full
         }
-        let Server { keyspace, garbage, .. } = turn.server;
+        let Server { keyspace, garbage, memory, .. } = turn.server;
         let used = keyspace.accounting().used();
         self.lowest = if self.limit == limit { self.lowest.min(used) } else { used };
         self.limit = limit;
         let needed = needed(limit.saturating_sub(used).max(EVICTED_AHEAD_MAX));
-        if used + garbage.pending_bytes() + needed.unwrap_or(0) + limit / NEAR <= limit {
+        let claimed = used + garbage.pending_bytes() + needed.unwrap_or(0);
+        if claimed + limit / NEAR <= limit {
+            return Headroom::Enough;
+        }
+        if needed.is_some() {
+            self.refill_above = Some(limit - reserve(limit) + self.refill_bytes(limit));
+        }
+        // The control plane's samples suffice unless memory grows fast.
+        if claimed <= limit && memory.growth() < 2 * growth_per_sample(limit) {
             return Headroom::Enough;
         }
         self.near_limit(turn, limit, needed)
+    }
+
+    /// The least that a refill of the reserve evicts.
+    fn refill_bytes(&self, limit: u64) -> u64 {
+        (REFILL_KEYS * self.evictor.victim_bytes()).min(reserve(limit) / 2)
+    }
+
+    /// Whether this thread's writes have taken so much of the reserve that
+    /// [`EvictionDriver::refill_reserve`] is worth its cost.
+    #[inline]
+    pub(super) fn is_refill_due(&self, server: &Server) -> bool {
+        self.refill_above.is_some_and(|bytes| server.keyspace.accounting().used() > bytes)
+    }
+
+    /// Evicts one small batch of keys to refill the reserve. A worker calls this after it has sent
+    /// its replies. Later writes refill the rest, so that no request waits for long.
+    pub(super) fn refill_reserve(&mut self, mut turn: EvictionContext<'_>) {
+        let EvictionContext { server, settings, .. } = turn;
+        let limit = settings.maxmemory;
+        self.refill_above = None;
+        if limit == 0 || postponed_by(server, settings).is_some() {
+            return;
+        }
+        let meter = server.keyspace.accounting();
+        let most = 2 * self.refill_bytes(limit).max(1);
+        let target = (limit - reserve(limit)).max(meter.used().saturating_sub(most));
+        let started = turn.clock.read();
+        let now = turn.clock.unix(started);
+        let until = started + round_duration(settings.maxmemory_eviction_tenacity);
+        self.evict(&mut turn, now, until, || meter.used().saturating_sub(target), || false);
+        server.record_latency("eviction-cycle", now, turn.clock.read() - started);
     }
 
     /// The usage above which a writer evicts past the round's time limit. One large value displaces
@@ -146,8 +193,10 @@ impl EvictionDriver {
         let EvictionContext { server, settings, .. } = turn;
         let started = turn.clock.read();
         let now = turn.clock.unix(started);
-        let cost = server.memory.cost() * READ_SHARE;
-        self.read_memory(&turn, READ_EVERY.max(Millis(cost.as_millis() as u64)));
+        if server.memory.growth() >= 2 * growth_per_sample(limit) {
+            let cost = server.memory.cost() * READ_SHARE;
+            self.read_memory(&turn, READ_EVERY.max(Millis(cost.as_millis() as u64)));
+        }
         let meter = server.keyspace.accounting();
         let reserve =
             criteria(settings).map_or(0, |_| reserve_to_keep(limit, meter.used(), needed));
@@ -254,25 +303,33 @@ impl EvictionDriver {
     }
 }
 
-/// The bytes that should be free once a batch has taken the `needed` ones.
-///
-/// A sample of the allocator reveals, all at once, the growth that no command has reported. Without
-/// a reserve, the next request would evict hundreds of keys for it. With one, the following writes
-/// each evict a little more than they need.
-fn reserve_to_keep(limit: u64, used: u64, needed: u64) -> u64 {
-    let free = limit.saturating_sub(used + needed);
-    (limit / RESERVE).min(RESERVE_MAX).min(free.saturating_add(REFILL_FACTOR * needed))
+/// The bytes that writers keep free. They make room for the next writes, and for the growth that a
+/// sample of the allocator reveals all at once, for which a request would evict hundreds of keys.
+fn reserve(limit: u64) -> u64 {
+    (limit / RESERVE).min(RESERVE_MAX)
 }
 
-/// Lets the thread that applies the primary's stream help defragmentation, as other writers do. A
-/// replica whose dataset is well above its own limit does not help: it would stay above that limit,
-/// and only lag.
-#[cold]
-pub(super) fn help_defragment_stream(server: &Server, limit: u64, lane: usize) {
+/// The bytes that should be free once a batch has taken the `needed` ones.
+fn reserve_to_keep(limit: u64, used: u64, needed: u64) -> u64 {
+    let free = limit.saturating_sub(used + needed);
+    reserve(limit).min(free.saturating_add(REFILL_FACTOR * needed))
+}
+
+/// Whether a thread that runs batches helps defragmentation. A replica whose
+/// dataset is well above its own limit does not help for its primary's stream: it would stay above
+/// that limit, and only lag.
+pub(super) fn helps_defragment(server: &Server, limit: u64, is_stream: bool) -> bool {
     let is_loading = server.conditions.load().contains(Condition::LOADING);
-    if !is_loading && server.keyspace.accounting().used() <= limit.saturating_add(limit / 8) {
-        server.defrag.help(server, lane);
-    }
+    let is_in_reach = server.keyspace.accounting().used() <= limit.saturating_add(limit / 8);
+    limit > 0 && (!is_stream || (!is_loading && is_in_reach))
+}
+
+/// Whether [`EvictionDriver::evict_in_background`] has work. It takes no lock.
+#[must_use]
+pub fn needs_background_eviction(server: &Server, settings: &Settings) -> bool {
+    let is_over = (1..server.keyspace.accounting().used()).contains(&settings.maxmemory);
+    (is_over && criteria(settings).is_some() && may_evict(server, settings))
+        || server.keyspace.queues_need_maintenance()
 }
 
 /// Writes the invalidations for evicted keys before the replies of the batch that caused the

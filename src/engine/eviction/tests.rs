@@ -58,8 +58,21 @@ fn every_policy_for_all_keys_keeps_to_the_limit() {
     }
 }
 
+/// Writes 1 KB under a new key, and refills the reserve as a worker does. Returns the numbers of
+/// keys that were evicted before the reply and after it.
+fn write_and_refill(local: &mut Local, key: &str) -> (u64, u64) {
+    let before = evicted(local);
+    local.run(&["SET", key, &"v".repeat(1000)]);
+    let at_reply = evicted(local);
+    if local.worker.is_refill_due() {
+        local.worker.refill_reserve();
+    }
+    assert!(!local.worker.is_refill_due(), "one write causes one refill");
+    (at_reply - before, evicted(local) - at_reply)
+}
+
 #[test]
-fn writes_share_a_correction_of_the_estimate_unless_it_exceeds_the_reserve() {
+fn writes_evict_in_batches_after_their_replies_unless_a_correction_exceeds_the_reserve() {
     const LARGE: u64 = 64 << 20;
     let maxmemory_policy = MaxmemoryPolicy::AllkeysLru;
     let settings = Settings {
@@ -72,19 +85,22 @@ fn writes_share_a_correction_of_the_estimate_unless_it_exceeds_the_reserve() {
     let server = std::sync::Arc::clone(&local.server);
     let meter = server.keyspace.accounting();
     meter.add_external((LARGE - LIMIT) as i64);
-    overfill_to(&mut local, LARGE, &[]);
-    let reserve = LARGE / RESERVE;
-    for (correction, is_shared) in [(reserve / 2, true), (reserve * 2, false)] {
+    for n in 0..2000 {
+        write_and_refill(&mut local, &format!("k{n}"));
+    }
+    let reserve = reserve(LARGE);
+    for (correction, fits) in [(0, true), (reserve / 2, true), (reserve * 2, false)] {
         meter.add_external(correction as i64);
-        let evictions = (0..100).map(|n| {
-            let before = evicted(&local);
-            local.run(&["SET", &format!("{correction}:{n}"), &"v".repeat(1000)]);
+        let write = |n| {
+            let counts = write_and_refill(&mut local, &format!("{correction}:{n}"));
             assert!(meter.used() <= LARGE);
-            evicted(&local) - before
-        });
-        let most = evictions.max().expect("there are writes");
-        assert_eq!(most <= 4, is_shared, "one write has evicted {most} keys");
-        assert!((LARGE - meter.used()).abs_diff(reserve) < 4096, "the reserve is refilled");
+            counts
+        };
+        let (before, after): (Vec<_>, Vec<_>) = (0..100).map(write).unzip();
+        assert_eq!(before.iter().all(|&keys| keys == 0), fits, "{before:?}");
+        let sizes = REFILL_KEYS / 2..=REFILL_KEYS * 5 / 2;
+        assert!(after.iter().all(|keys| *keys == 0 || sizes.contains(keys)), "{after:?}");
+        assert!((reserve / 2..reserve + 4096).contains(&(LARGE - meter.used())), "it is refilled");
     }
 }
 

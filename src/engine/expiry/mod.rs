@@ -30,14 +30,20 @@ const ASSIST_MICROS_MAX: u64 = 500;
 /// A larger collection is left to lazy freeing, because freeing it would delay clients.
 const FREED_INLINE_MAX: usize = 1 << 20;
 
+/// Whether this node may delete expired keys now.
+#[must_use]
+pub fn may_expire(server: &Server) -> bool {
+    const STOPPED: Condition =
+        Condition::NO_EXPIRY.union(Condition::FROZEN).union(Condition::REPLICA);
+    !server.conditions.load().intersects(STOPPED)
+}
+
 /// Runs one step of active expiry on the thread with this lane, which must hold no lock. Returns
 /// `None` if this node must not delete expired keys now.
 pub fn expire_step(server: &Server, lane: usize, clock: &Clock) -> Option<Swept> {
-    const STOPPED: Condition =
-        Condition::NO_EXPIRY.union(Condition::FROZEN).union(Condition::REPLICA);
     let guard = server.keyspace.keyspace_lock().enter(lane, false);
     // Roles change under the exclusive lock, so this check must follow the locking.
-    if server.conditions.load().intersects(STOPPED) {
+    if !may_expire(server) {
         return None;
     }
     let report = |place: Place, removed: Removed<'_>| match removed {

@@ -5,6 +5,7 @@ mod fuzz;
 mod inside;
 mod logins;
 mod pauses;
+mod replica_reads;
 pub(super) mod reservations;
 mod scripts;
 mod tables;

@@ -7,7 +7,11 @@
 use std::cell::Cell;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
+use smallvec::SmallVec;
+
+use super::Cells;
 use super::sparse::CELLS_MAX;
+use crate::keyspace::database::Database;
 use crate::keyspace::keyspace::Keyspace;
 
 /// A thread samples one in this many of its slot locks. It is prime, so that the samples do not
@@ -58,30 +62,56 @@ impl Activity {
         self.keeps_array.load(Ordering::Relaxed)
     }
 
-    /// Ages the samples by one tick. Returns whether the database should have the array.
-    fn tick(&self, occupied: usize) -> bool {
+    /// Ages the samples by one tick.
+    fn decay(&self) {
         let samples = self.samples.load(Ordering::Relaxed);
         self.samples.fetch_sub(samples.div_ceil(DECAY), Ordering::Relaxed);
+    }
+
+    /// Whether the database should have the array.
+    fn wants_array(&self, occupied: usize, prefers_arrays: bool) -> bool {
         let (samples_min, occupied_min) = match self.keeps_array() {
             true => (1, OCCUPIED_MIN / 2),
             false => (BUSY_SAMPLES, OCCUPIED_MIN),
         };
-        samples >= samples_min && (occupied_min..=CELLS_MAX).contains(&occupied)
+        let is_busy = self.samples.load(Ordering::Relaxed) >= samples_min;
+        (is_busy || prefers_arrays) && (occupied_min..=CELLS_MAX).contains(&occupied)
     }
 }
 
-/// Moves the busy small databases to the array, and releases the idle ones for shrinking.
-pub(super) fn expand_busy(keyspace: &Keyspace) {
+/// Each database, and whether it should keep the array although the pool would suffice. With
+/// `prefers_arrays`, it need not be busy for that.
+fn plan(keyspace: &Keyspace, prefers_arrays: bool) -> impl Iterator<Item = (&Database, bool)> {
     let mut arrays = if keyspace.accounting().is_on() { 1 } else { ARRAYS_MAX };
     // Those that have an array come first, so that busy databases do not displace each other.
-    let mut databases: Vec<_> = keyspace.allocated_databases().collect();
+    let mut databases: SmallVec<[_; 16]> = keyspace.allocated_databases().collect();
     databases.sort_by_key(|database| !database.cells.activity.keeps_array());
-    for database in databases {
+    databases.into_iter().map(move |database| {
+        let occupied = database.slot_count(false);
+        let gets_array =
+            database.cells.activity.wants_array(occupied, prefers_arrays) && arrays > 0;
+        arrays -= usize::from(gets_array);
+        (database, gets_array)
+    })
+}
+
+/// Whether [`expand_busy`] would have any effect.
+pub(super) fn has_work(keyspace: &Keyspace, prefers_arrays: bool) -> bool {
+    plan(keyspace, prefers_arrays).any(|(database, gets_array)| {
+        let Cells { activity, dense, .. } = &database.cells;
+        let is_moving = gets_array && dense.load(Ordering::Relaxed).is_null();
+        let must_decay = !prefers_arrays && activity.samples.load(Ordering::Relaxed) > 0;
+        activity.keeps_array() != gets_array || is_moving || must_decay
+    })
+}
+
+/// Moves the busy small databases to the array, and releases the idle ones for shrinking.
+pub(super) fn expand_busy(keyspace: &Keyspace, prefers_arrays: bool) {
+    for (database, gets_array) in plan(keyspace, prefers_arrays) {
         let activity = &database.cells.activity;
-        let keeps_array = activity.tick(database.slot_count(false)) && arrays > 0;
-        activity.keeps_array.store(keeps_array, Ordering::Relaxed);
-        if keeps_array {
-            arrays -= 1;
+        activity.decay();
+        activity.keeps_array.store(gets_array, Ordering::Relaxed);
+        if gets_array {
             let _pin = keyspace.pin_cells();
             database.cells.expand();
         }

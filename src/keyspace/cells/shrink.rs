@@ -27,14 +27,28 @@ const URGENT_LOCKS_PER_TICK: usize = 16;
 #[derive(Debug, Default)]
 pub struct Shrinker {
     pause: u8,
+    prefers_arrays: bool,
 }
 
 impl Shrinker {
-    /// Expands busy databases, and shrinks some oversized ones. Call it about ten times a second,
-    /// without the keyspace lock. It takes the exclusive lock only to shrink.
+    /// A shrinker that treats every database as busy.
+    #[must_use]
+    pub fn preferring_arrays() -> Shrinker {
+        Shrinker { pause: 0, prefers_arrays: true }
+    }
+
+    /// Whether a tick is needed. It waits for no lock.
+    #[must_use]
+    pub fn has_work(&self, keyspace: &Keyspace) -> bool {
+        super::activity::has_work(keyspace, self.prefers_arrays)
+            || keyspace.try_pin_cells().is_some_and(|_pin| oversized(keyspace).next().is_some())
+    }
+
+    /// Expands busy databases, and shrinks some oversized ones. Call it about ten times a second
+    /// while it has work, without the keyspace lock. It takes the exclusive lock only to shrink.
     pub fn tick(&mut self, keyspace: &Keyspace) {
         keyspace.expect_shrinking();
-        super::activity::expand_busy(keyspace);
+        super::activity::expand_busy(keyspace, self.prefers_arrays);
         for _ in 0..URGENT_LOCKS_PER_TICK {
             if !is_urgent(keyspace) {
                 break;

@@ -146,6 +146,27 @@ fn busy_database_has_the_array_until_it_is_idle() {
 }
 
 #[test]
+fn shrinker_that_prefers_arrays_expands_an_idle_database_and_then_has_no_work() {
+    let keyspace = keyspace();
+    let names = names(activity::OCCUPIED_MIN);
+    let mut shrinker = Shrinker::preferring_arrays();
+    add_each(&keyspace, &names[1..], 1);
+    assert!(!shrinker.has_work(&keyspace), "too few slots have keys");
+    add_each(&keyspace, &names[..1], 1);
+    assert!(shrinker.has_work(&keyspace));
+    shrinker.tick(&keyspace);
+    read_often(&keyspace, &names, 2);
+    assert!(cells(&keyspace).dense().is_some() && !shrinker.has_work(&keyspace));
+    add_each(&keyspace, &names, -1);
+    assert!(shrinker.has_work(&keyspace));
+    assert!((0..100).any(|_| {
+        shrinker.tick(&keyspace);
+        !shrinker.has_work(&keyspace)
+    }));
+    assert!(cells(&keyspace).dense().is_none());
+}
+
+#[test]
 fn only_a_few_busy_databases_have_the_array() {
     let count = activity::ARRAYS_MAX as u8 + 2;
     let keyspace = Keyspace::new(count.into(), KeyHasher::seeded(&mut Rng::from_seed(1)), 4);
@@ -158,7 +179,7 @@ fn only_a_few_busy_databases_have_the_array() {
             database.cells.activity.count_lock();
         }
     }
-    activity::expand_busy(&keyspace);
+    activity::expand_busy(&keyspace, false);
     let expanded = (0..count).filter(|db| keyspace.database(*db).cells.dense().is_some());
     assert_eq!(expanded.count(), activity::ARRAYS_MAX);
 }

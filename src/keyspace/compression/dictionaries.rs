@@ -90,6 +90,11 @@ impl Drop for ActiveDictionary {
     }
 }
 
+/// Whether [`free_unused`] would free a dictionary.
+pub(super) fn any_unused() -> bool {
+    TABLE.iter().any(|cell| cell.load().as_ref().is_some_and(|it| it.is_unused()))
+}
+
 /// Frees the dictionaries that nothing uses.
 pub(super) fn free_unused() {
     let _changing = CHANGING.lock();

@@ -3,7 +3,7 @@
 //! Such data arrives much faster than clients once wrote it. So its size and its changes start
 //! samples, in addition to the time.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
@@ -29,6 +29,8 @@ pub(super) struct Load {
     bytes: AtomicU64,
     /// The milliseconds until the current load counts as ended, or zero without a load.
     ends_in: AtomicU64,
+    /// Whether a load was running at the latest tick.
+    was_running: AtomicBool,
     drift: Mutex<DriftDetector>,
     history: Mutex<History>,
 }
@@ -54,11 +56,15 @@ impl Load {
             && Totals::read().dictionaries < DRIFT_DICTIONARIES + earned()
     }
 
-    /// Lets time pass, and forgets a load that has ended.
+    /// Lets time pass, and forgets a load that has ended. The ticks pause without a load, so the
+    /// time before a load's first tick does not count.
     pub(super) fn tick(&self, elapsed: Millis) {
+        let was_running = self.was_running.swap(self.is_running(), Ordering::Relaxed);
+        let elapsed = if was_running { elapsed } else { Millis::ZERO };
         let count_down = |left: u64| (left > 0).then(|| left.saturating_sub(elapsed.0));
         let left = self.ends_in.fetch_update(Ordering::Relaxed, Ordering::Relaxed, count_down);
         if left.is_ok_and(|left| left <= elapsed.0) {
+            self.was_running.store(false, Ordering::Relaxed);
             *self.history.lock() = History::default();
             *self.drift.lock() = DriftDetector::default();
         }

@@ -22,7 +22,6 @@ mod value;
 use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
 use parking_lot::Mutex;
@@ -147,13 +146,27 @@ impl Compressor {
         CompressedBuf::new(text, self.current.load(), true)
     }
 
-    /// Waits until a sample is complete or [`Compressor::wake`] is called, at most for `timeout`.
-    pub fn wait(&self, timeout: Duration) {
-        self.sampler.wait(timeout);
+    /// Sets the function that a writer calls when it has completed a sample.
+    pub fn on_complete_sample(&self, notify: impl Fn() + Send + Sync + 'static) {
+        self.sampler.on_complete(Box::new(notify));
     }
 
-    pub fn wake(&self) {
-        self.sampler.wake();
+    /// Whether a load or the writers depend on the next [`Compressor::tick`]. It takes no lock.
+    #[must_use]
+    pub fn has_urgent_work(&self) -> bool {
+        self.is_forced.load(Ordering::Relaxed)
+            || self.load.is_running()
+            || (self.is_on() && self.sampler.credit() == 0)
+    }
+
+    /// Whether a tick would have any other effect. It takes no lock.
+    #[must_use]
+    pub fn has_work(&self) -> bool {
+        dictionaries::any_unused()
+            || match self.is_on() {
+                true => self.sampler.credit() < SAMPLE_BYTES,
+                false => self.current.load().is_some() || self.sampler.credit() > 0,
+            }
     }
 
     /// The periodic work, `elapsed` after the previous call. It may train a dictionary, which takes
@@ -170,7 +183,9 @@ impl Compressor {
         } else if self.is_on() {
             self.learn();
             let interval = sample_time(Totals::read().dictionaries);
-            self.sampler.grant((SAMPLE_BYTES as u64 * elapsed.0).div_ceil(interval.0) as usize);
+            self.sampler.grant(
+                (SAMPLE_BYTES as u64 * elapsed.min(interval).0).div_ceil(interval.0) as usize,
+            );
         } else {
             self.current.store(None);
             drop(self.sampler.take());

@@ -3,14 +3,16 @@
 //! A writer copies a value only while the sampler has credit. Credit arrives gradually, which
 //! spreads a sample over time and limits how often a dictionary is trained.
 
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::time::Duration;
 
-use parking_lot::{Condvar, Mutex};
+use parking_lot::Mutex;
 
 use super::sample::{SAMPLE_BYTES, Sample};
 
-#[derive(Debug, Default)]
+type Notify = Box<dyn Fn() + Send + Sync>;
+
+#[derive(Default)]
 pub(super) struct Sampler {
     /// The bytes that writers may still add.
     credit: AtomicUsize,
@@ -18,7 +20,8 @@ pub(super) struct Sampler {
     sample: Mutex<(usize, Sample)>,
     /// True from the completion of a sample until it has been used.
     is_complete: AtomicBool,
-    completed: Condvar,
+    /// Called when a sample is complete.
+    notify: OnceLock<Notify>,
 }
 
 impl Sampler {
@@ -43,7 +46,7 @@ impl Sampler {
         if sample.is_complete() {
             self.credit.store(0, Ordering::Relaxed);
             self.is_complete.store(true, Ordering::Release);
-            self.completed.notify_all();
+            self.notify.get().inspect(|notify| notify());
         }
     }
 
@@ -57,17 +60,12 @@ impl Sampler {
         }
     }
 
-    /// Waits until the sample is complete, at most for `timeout`.
-    pub(super) fn wait(&self, timeout: Duration) {
-        let mut locked = self.sample.lock();
-        if !self.is_complete() {
-            self.completed.wait_for(&mut locked, timeout);
-        }
+    pub(super) fn credit(&self) -> usize {
+        self.credit.load(Ordering::Relaxed)
     }
 
-    /// Makes [`Sampler::wait`] return.
-    pub(super) fn wake(&self) {
-        self.completed.notify_all();
+    pub(super) fn on_complete(&self, notify: Notify) {
+        self.notify.get_or_init(|| notify);
     }
 
     #[inline]
@@ -93,9 +91,10 @@ impl Sampler {
         }
     }
 
-    /// Takes the sample as it is.
+    /// Takes the sample as it is, and withdraws the credit.
     pub(super) fn take(&self) -> Sample {
         let mut locked = self.sample.lock();
+        self.credit.store(0, Ordering::Relaxed);
         self.is_complete.store(false, Ordering::Release);
         std::mem::take(&mut *locked).1
     }

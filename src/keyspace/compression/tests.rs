@@ -193,6 +193,7 @@ fn load_learns_at_once_when_its_values_change() {
     compressor.sampler.restart();
     (0..2000).for_each(|_| drop(entry(&compressor, &text(3, 500, &mut rng))));
     assert!(compressor.delays_imports());
+    compressor.tick(Millis::ZERO);
     compressor.tick(LOAD_PAUSE);
     compressor.sampler.restart();
     (0..2000).for_each(|_| drop(entry(&compressor, &text(3, 500, &mut rng))));

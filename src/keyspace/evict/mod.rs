@@ -79,6 +79,13 @@ pub struct Evictor {
 }
 
 impl Evictor {
+    /// The mean size of the latest victims, or zero.
+    #[inline]
+    #[must_use]
+    pub fn victim_bytes(&self) -> u64 {
+        self.victim_bytes
+    }
+
     /// Evicts one key. `evicted` is called before the deletion, under the slot's lock. The caller
     /// must hold the keyspace lock.
     pub fn evict(

@@ -205,13 +205,22 @@ impl Queues {
         })
     }
 
+    /// Whether slots remain to be adopted, or stale items to be purged.
+    pub(super) fn needs_maintenance(&self, keyspace: &Keyspace) -> bool {
+        !self.is_adopted.load(Ordering::Relaxed) || self.has_too_many_items(keyspace)
+    }
+
+    fn has_too_many_items(&self, keyspace: &Keyspace) -> bool {
+        let keys = (0..keyspace.databases()).map(|db| keyspace.counts(db as u8).0);
+        self.len() > 2 * keys.sum::<usize>() + STALE_MAX
+    }
+
     /// Purges the stale items that deleted keys leave behind, if there are too many. Checks at most
     /// `items` items, and returns whether work remains.
     pub(super) fn clean(&self, keyspace: &Keyspace, items: usize) -> bool {
         let mut at = self.cleaning.lock();
         if at.queue == 2 * STRIPES {
-            let keys = (0..keyspace.databases()).map(|db| keyspace.counts(db as u8).0);
-            if self.len() <= 2 * keys.sum::<usize>() + STALE_MAX {
+            if !self.has_too_many_items(keyspace) {
                 return false;
             }
             *at = Cleaning { queue: 0, left: self.queue_len(0) };

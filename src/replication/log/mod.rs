@@ -82,7 +82,7 @@ pub struct Log {
     wakers: Mutex<Vec<Waker>>,
     has_wakers: AtomicBool,
     arrived: Condvar,
-    sleeping: Mutex<()>,
+    is_interrupted: Mutex<bool>,
     sleepers: AtomicUsize,
 }
 
@@ -172,6 +172,7 @@ impl Log {
         self.end.store(offset, Ordering::SeqCst);
         drop(inner);
         self.wake(offset);
+        self.interrupt_wait();
         drop(discarded);
     }
 
@@ -349,7 +350,7 @@ impl Log {
 
     fn wake_sleepers(&self) {
         if self.sleepers.load(Ordering::SeqCst) > 0 {
-            let _sleeping = self.sleeping.lock();
+            let _sleeping = self.is_interrupted.lock();
             self.arrived.notify_all();
         }
     }
@@ -371,20 +372,27 @@ impl Log {
         self.end.load(Ordering::SeqCst) > offset
     }
 
-    /// Blocks until there are writes beyond `reach`, for at most `timeout`. Returns whether there
-    /// are.
+    /// Blocks until there are writes beyond `reach`, `timeout` has passed, or
+    /// [`Log::interrupt_wait`] is called. Returns whether there are such writes.
     pub fn wait_beyond(&self, reach: WritePosition, timeout: Duration) -> bool {
         let is_more = || {
             self.end.load(Ordering::SeqCst) > reach.offset
                 || self.local_end.load(Ordering::SeqCst) > reach.local
         };
-        let mut sleeping = self.sleeping.lock();
+        let mut is_interrupted = self.is_interrupted.lock();
         self.sleepers.fetch_add(1, Ordering::SeqCst);
-        if !is_more() {
-            self.arrived.wait_for(&mut sleeping, timeout);
+        if !is_more() && !*is_interrupted {
+            self.arrived.wait_for(&mut is_interrupted, timeout);
         }
+        *is_interrupted = false;
         self.sleepers.fetch_sub(1, Ordering::SeqCst);
         is_more()
+    }
+
+    /// Ends the current or else the next [`Log::wait_beyond`].
+    pub fn interrupt_wait(&self) {
+        *self.is_interrupted.lock() = true;
+        self.arrived.notify_all();
     }
 }
 

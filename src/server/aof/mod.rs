@@ -33,17 +33,23 @@ use crate::commands::server::info;
 use crate::config::{SetError, Settings};
 use crate::persist::aof::position::Position;
 use crate::server::{replication, snapshot};
-use crate::shard::{DataFile, MemberEvent};
-use crate::state::Server;
+use crate::shard::{DataFile, MemberEvent, Stamp};
 use crate::state::conditions::Condition;
+use crate::state::persistence::aof::Phase;
 use crate::state::replication::ReplPosition;
+use crate::state::{Server, Wakeup};
 
 pub(super) use flush::{Incomplete, needs_flush};
 pub(super) use writer::watch;
 
 /// A handle to the AOF thread.
 pub(super) struct AppendOnly {
+    server: Arc<Server>,
     quit: Arc<AtomicBool>,
+    /// The event on which the thread sleeps while no file is open. Otherwise it waits for the log.
+    wakeup: Arc<Wakeup>,
+    /// What the file would be stamped with, as of the latest tick.
+    stamp: Option<Stamp>,
     thread: JoinHandle<Result<(), Incomplete>>,
 }
 
@@ -56,7 +62,10 @@ impl AppendOnly {
     pub(super) fn start(server: &Arc<Server>, load: bool) -> io::Result<AppendOnly> {
         let directory = AofDir::of(&server.settings.load())?;
         let mut writer = Writer::new(Arc::clone(server), directory)?;
+        let handle_server = Arc::clone(server);
         let server = Arc::clone(server);
+        let wakeup = Arc::new(Wakeup::new());
+        let own_wakeup = Arc::clone(&wakeup);
         let quit = Arc::new(AtomicBool::new(false));
         let until = Arc::clone(&quit);
         let work = move || {
@@ -76,10 +85,28 @@ impl AppendOnly {
                     Err(error) => give_up(&error),
                 }
             }
-            writer.run(&until)
+            writer.run(&until, &own_wakeup)
         };
         let thread = std::thread::Builder::new().name("aof".to_owned()).spawn(work)?;
-        Ok(AppendOnly { quit, thread })
+        Ok(AppendOnly { server: handle_server, quit, wakeup, stamp: None, thread })
+    }
+
+    /// Wakes the thread if it has work other than new writes. The control loop calls this on each
+    /// tick.
+    pub(super) fn wake_if_due(&mut self, has_new_settings: bool) {
+        let server = &*self.server;
+        let is_on = server.aof.phase() == Phase::On;
+        let stamp = is_on.then(|| server.stamped_end().1).flatten();
+        let has_new_stamp = std::mem::replace(&mut self.stamp, stamp) != stamp;
+        let has_waiters = is_on && server.durability.waiting() > 0;
+        if has_new_settings || has_new_stamp || has_waiters || server.aof.has_requests() {
+            self.wake();
+        }
+    }
+
+    fn wake(&self) {
+        self.wakeup.notify();
+        self.server.log.interrupt_wait();
     }
 
     /// Stops the thread once everything is written and fsynced.
@@ -88,6 +115,7 @@ impl AppendOnly {
     /// If a restart would not find the whole dataset.
     pub(super) fn stop(self) -> Result<(), Incomplete> {
         self.quit.store(true, Ordering::Release);
+        self.wake();
         self.thread.join().unwrap_or(Err(Incomplete))
     }
 }

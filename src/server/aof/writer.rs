@@ -1,10 +1,10 @@
 //! The AOF thread's main loop.
 //!
-//! The thread watches the replication log and the settings by itself; no other thread sends it
-//! writes or tells it that `appendonly` changed. With `appendfsync always`, it writes and fsyncs
-//! everything that has arrived, then reports the durable offset, so one fsync serves all waiting
-//! clients. Data that cannot be written stays in the log and is retried. Until that succeeds, write
-//! commands are refused.
+//! The thread reads the replication log and the settings by itself; no other thread sends it
+//! writes. The control loop wakes it when the settings change or a request is pending. With
+//! `appendfsync always`, it writes and fsyncs everything that has arrived, then reports the durable
+//! offset, so one fsync serves all waiting clients. Data that cannot be written stays in the log
+//! and is retried. Until that succeeds, write commands are refused.
 
 use std::fs::File;
 use std::io;
@@ -35,10 +35,12 @@ use crate::server::files::data_file;
 use crate::shard::Stamp;
 use crate::state::conditions::Condition;
 use crate::state::persistence::aof::Phase;
-use crate::state::{Lane, Server};
+use crate::state::{Lane, Server, Wakeup};
 
-/// How often the thread checks settings and events while there is nothing to write.
+/// How often the thread checks its work in progress while there is nothing to write.
 const TICK: Duration = Duration::from_millis(100);
+/// The same without such work, for an automatic rewrite whose backoff ends.
+const IDLE_TICK: Duration = Duration::from_secs(5);
 /// Unless `appendfsync` is `always`, writes that arrive within this time are written together.
 const GATHER: Duration = Duration::from_millis(1);
 /// A failed write is tried again after this time.
@@ -156,7 +158,7 @@ impl Writer {
     ///
     /// # Errors
     /// If a restart would not find the whole dataset.
-    pub(super) fn run(mut self, quit: &AtomicBool) -> Result<(), Incomplete> {
+    pub(super) fn run(mut self, quit: &AtomicBool, wakeup: &Wakeup) -> Result<(), Incomplete> {
         while !quit.load(Ordering::Acquire) {
             let is_idle = !self.round(quit);
             let settings = self.server.settings.load();
@@ -166,7 +168,8 @@ impl Writer {
                 Some(open) if is_idle => {
                     let failing = self.is_failing().then(|| self.server.log.write_position());
                     let from = failing.unwrap_or_else(|| open.incremental.written());
-                    if self.server.log.wait_beyond(from, TICK) && always {
+                    let timeout = if self.has_work_in_progress() { TICK } else { IDLE_TICK };
+                    if self.server.log.wait_beyond(from, timeout) && always {
                         // Let a worker on the same core continue first, so that this fsync covers
                         // its next writes too.
                         std::thread::yield_now();
@@ -174,10 +177,27 @@ impl Writer {
                 }
                 Some(_) if !always => std::thread::sleep(GATHER),
                 Some(_) => {}
-                None => std::thread::sleep(TICK),
+                None => drop(wakeup.wait(self.has_work_in_progress().then_some(TICK))),
             }
         }
         self.finish()
+    }
+
+    /// Whether the thread waits for a rewrite, an fsync, the end of a backoff or running scripts.
+    fn has_work_in_progress(&self) -> bool {
+        let settings = self.server.settings.load();
+        let awaits_fsync = self.open.as_ref().is_some_and(|open| {
+            let is_wanted =
+                settings.appendfsync != Fsync::No || self.server.durability.waiting() > 0;
+            is_wanted && (open.incremental.written() != self.synced || self.has_unreported_stamp())
+        });
+        awaits_fsync
+            || self.rewrite.is_some()
+            || self.queued.is_some()
+            || self.is_failing()
+            || self.is_backing_off()
+            || self.open.is_some() == self.must_close()
+            || (self.open.is_none() && settings.appendonly)
     }
 
     /// Runs one iteration of the loop. Returns whether anything was written.

@@ -16,6 +16,7 @@ use self::poller::Poller;
 use self::shared::Sharer;
 use self::shared::store::Store;
 use super::readiness::data_obstacle;
+use super::ticks::{self, Ticks};
 use crate::base::Millis;
 use crate::cluster::ClusterView;
 use crate::cluster::autopilot::{Order, Pilot, Poll, Shape, State, Step, Timeouts, Verdict};
@@ -34,7 +35,7 @@ const IDLE: Duration = Duration::from_secs(10);
 const STEP_LIMIT: Duration = Duration::from_secs(10);
 
 /// Starts the thread once `autopilot-seeds` is set. After a failure, the next call tries again.
-pub(super) fn start_if_wanted(server: &Arc<Server>, store: &Arc<Store>) {
+pub(super) fn start_if_wanted(server: &Arc<Server>, store: &Arc<Store>, ticks: &Arc<Ticks>) {
     let is_started = &server.autopilot.is_started;
     if is_started.load(Ordering::Relaxed) {
         return;
@@ -44,8 +45,11 @@ pub(super) fn start_if_wanted(server: &Arc<Server>, store: &Arc<Store>) {
     let thread = std::thread::Builder::new().name("autopilot".to_owned());
     let shared = Arc::clone(server);
     let store = Arc::clone(store);
+    let ticks = Arc::clone(ticks);
     let started = runtime.and_then(|runtime| {
-        thread.spawn(move || tokio::task::LocalSet::new().block_on(&runtime, run(shared, store)))
+        thread.spawn(move || {
+            tokio::task::LocalSet::new().block_on(&runtime, run(shared, store, &ticks))
+        })
     });
     is_started.store(started.is_ok(), Ordering::Relaxed);
     if let Err(error) = started {
@@ -54,7 +58,7 @@ pub(super) fn start_if_wanted(server: &Arc<Server>, store: &Arc<Store>) {
     }
 }
 
-async fn run(server: Arc<Server>, store: Arc<Store>) {
+async fn run(server: Arc<Server>, store: Arc<Store>, ticks: &Ticks) {
     let Some(views) = server.cluster.clone() else { return };
     let peers = Rc::new(Peers::new(Arc::clone(&server)));
     let sharer = Rc::new(Sharer { peers: Rc::clone(&peers), store, turn: Default::default() });
@@ -73,15 +77,17 @@ async fn run(server: Arc<Server>, store: Arc<Store>) {
                 IDLE
             }
         };
-        let end = Instant::now() + pause;
-        loop {
-            tokio::time::sleep(if pause == IDLE { BUSY } else { SOON }).await;
-            let is_same = views.load().version == view.version
+        let end = ticks::number() + ticks::period_of(pause);
+        let is_same = || {
+            views.load().version == view.version
                 && Arc::ptr_eq(&settings, &server.settings())
-                && write_problem(server.conditions.load()) == disk;
-            if !is_same || Instant::now() >= end {
-                break;
-            }
+                && write_problem(server.conditions.load()) == disk
+        };
+        tokio::time::sleep(SOON).await;
+        // Each of these changes causes a tick.
+        while is_same() && ticks::number() < end {
+            ticks.request_at(end);
+            ticks.receive().await;
         }
     }
 }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use crate::base::{Millis, Slot};
 use crate::commands::observers;
-use crate::engine::{Clock, expire_step};
+use crate::engine::{Clock, expire_step, may_expire};
 use crate::keyspace::{Expiry, Key, LockedSlots, Place};
 use crate::spec::Event;
 use crate::state::Server;
@@ -17,6 +17,14 @@ use crate::state::conditions::Condition;
 const SHARE_PERCENT: u32 = 5;
 /// The time after which work on a backlog is interrupted for the thread's other jobs.
 const CATCH_UP: Duration = Duration::from_millis(2);
+
+/// Whether a cycle would find work. It waits for no lock.
+pub(super) fn is_due(server: &Server, now: Millis) -> bool {
+    if server.conditions.load().contains(Condition::REPLICA) {
+        return server.own_expiries.may_be_due(now);
+    }
+    may_expire(server) && server.sweeper.check_schedule(&server.keyspace, now)
+}
 
 /// The state of active expiry.
 pub(super) struct ActiveExpiry {

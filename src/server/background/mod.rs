@@ -1,7 +1,8 @@
 //! The background thread: runs active expiry, lazy freeing and part of eviction, off the workers.
 //!
 //! It takes slot locks like a worker, one slot at a time and for a bounded number of buckets, so a
-//! worker never waits long for it.
+//! worker never waits long for it. It sleeps until garbage arrives, or the control loop finds that
+//! a round of its periodic work is due.
 
 mod active_expiry;
 
@@ -10,29 +11,36 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
-use std::time::Duration;
 
 use self::active_expiry::ActiveExpiry;
 use super::memory::resources::ThreadCache;
 use super::snapshot::iter::yield_core;
-use crate::base::{Rng, Slot};
+use super::ticks::TICK;
+use crate::base::{Millis, Rng, Slot};
 use crate::commands::Observers;
 use crate::commands::observers;
-use crate::engine::{EvictionContext, EvictionDriver, unix_millis};
+use crate::engine::{EvictionContext, EvictionDriver, needs_background_eviction, unix_millis};
 use crate::keyspace::{LockedSlots, Scope, Shrinker, Table, Ticket};
 use crate::state::{Lane, Server};
 
-/// The interval of active expiry cycles. Without a backlog, a cycle uses only a share of it.
-const ROUND: Duration = Duration::from_millis(100);
 /// While lost slots are emptied, the exclusive lock is released after the deletion of this many
 /// keys has been reported.
 const KEYS_PER_LOCK: usize = 250;
 /// Detaching a slot's table costs as much as reporting this many deleted keys.
 const KEYS_PER_SLOT: usize = 4;
 
+/// The requests to the thread.
+#[derive(Default)]
+struct Requests {
+    /// A round of the periodic work is due.
+    round: AtomicBool,
+    stop: AtomicBool,
+}
+
 /// A handle to the background thread.
 pub(super) struct BackgroundThread {
-    stop: Arc<AtomicBool>,
+    server: Arc<Server>,
+    requests: Arc<Requests>,
     thread: JoinHandle<()>,
 }
 
@@ -42,51 +50,70 @@ impl BackgroundThread {
     /// # Errors
     /// If the thread cannot be created.
     pub(super) fn start(server: Arc<Server>) -> io::Result<BackgroundThread> {
-        let stop = Arc::new(AtomicBool::new(false));
-        let stopped = Arc::clone(&stop);
-        let thread =
-            std::thread::Builder::new().name("background".to_owned()).spawn(move || {
-                let lane = server.lane(Lane::Background);
-                let mut sweep = ActiveExpiry::new(lane);
-                let mut driver = EvictionDriver::default();
-                let mut rng = Rng::from_entropy();
-                let mut is_full = false;
-                let mut shrinker = Shrinker::default();
-                let mut lost = LostSlots::default();
-                let mut is_behind = false;
-                let mut thread_cache = ThreadCache::default();
-                let mut round = sweep.clock().read();
-                while !stopped.load(Ordering::Acquire) {
-                    let left = round.saturating_duration_since(sweep.clock().read());
-                    let is_busy = is_full || is_behind;
-                    run_lazy_free(&server, &mut lost, if is_busy { Duration::ZERO } else { left });
-                    // Lazy-free work may wake this thread often, which must not add expiry cycles.
-                    let now = sweep.clock().read();
-                    if now >= round {
-                        shrinker.tick(&server.keyspace);
-                        is_behind = sweep.cycle(&server, ROUND);
-                        thread_cache.tick();
-                        round = now + ROUND;
-                    } else if is_behind {
-                        yield_core();
-                        is_behind = sweep.catch_up(&server);
-                    }
-                    is_full = driver.evict_in_background(EvictionContext {
-                        server: &server,
-                        settings: &server.settings.load(),
-                        lane,
-                        clock: sweep.clock(),
-                        rng: &mut rng,
-                    });
-                }
-            })?;
-        Ok(BackgroundThread { stop, thread })
+        let requests = Arc::new(Requests::default());
+        let (own_server, own_requests) = (Arc::clone(&server), Arc::clone(&requests));
+        let builder = std::thread::Builder::new().name("background".to_owned());
+        let thread = builder.spawn(move || run(&own_server, &own_requests))?;
+        Ok(BackgroundThread { server, requests, thread })
+    }
+
+    /// Wakes the thread for a round if it has periodic work, or `must_flush` its allocator caches.
+    /// The control loop calls this on each tick, so it waits for no lock on keys.
+    pub(super) fn wake_if_due(&self, now: Millis, must_flush: bool) {
+        let server = &*self.server;
+        count_freed(server);
+        if active_expiry::is_due(server, now)
+            || needs_background_eviction(server, &server.settings.load())
+            || shrinker_of(server).has_work(&server.keyspace)
+            || must_flush
+        {
+            self.requests.round.store(true, Ordering::Release);
+            server.garbage.wakeup.notify();
+        }
     }
 
     /// Ends the thread.
     pub(super) fn stop(self) {
-        self.stop.store(true, Ordering::Release);
+        self.requests.stop.store(true, Ordering::Release);
+        self.server.garbage.wakeup.notify();
         drop(self.thread.join());
+    }
+}
+
+/// A cluster node has only a share of the slots, so its database would never outgrow the pool.
+fn shrinker_of(server: &Server) -> Shrinker {
+    if server.cluster.is_some() { Shrinker::preferring_arrays() } else { Shrinker::default() }
+}
+
+fn run(server: &Server, requests: &Requests) {
+    let lane = server.lane(Lane::Background);
+    let mut sweep = ActiveExpiry::new(lane);
+    let mut driver = EvictionDriver::default();
+    let mut rng = Rng::from_entropy();
+    let mut shrinker = shrinker_of(server);
+    let mut lost = LostSlots::default();
+    let mut is_behind = false;
+    let mut thread_cache = ThreadCache::default();
+    while !requests.stop.load(Ordering::Acquire) {
+        let has_freed = run_lazy_free(server, &mut lost);
+        // Lazy-free work may wake this thread often, which must not add expiry cycles.
+        if requests.round.swap(false, Ordering::AcqRel) {
+            shrinker.tick(&server.keyspace);
+            is_behind = sweep.cycle(server, TICK);
+            thread_cache.tick();
+        } else if is_behind {
+            yield_core();
+            is_behind = sweep.catch_up(server);
+        }
+        let settings = server.settings.load();
+        let clock = sweep.clock();
+        let turn = EvictionContext { server, settings: &settings, lane, clock, rng: &mut rng };
+        let is_full = driver.evict_in_background(turn);
+        drop(settings);
+        if !(has_freed || is_behind || is_full) {
+            let timeout = if lost.slots.is_empty() { thread_cache.tick() } else { Some(TICK) };
+            server.garbage.wakeup.wait(timeout);
+        }
     }
 }
 
@@ -98,17 +125,24 @@ struct LostSlots {
     ticket: Option<Ticket>,
 }
 
-/// Frees queued garbage and empties lost slots.
-fn run_lazy_free(server: &Server, lost: &mut LostSlots, timeout: Duration) {
-    let work = server.garbage.collect(timeout);
+/// Frees a portion of the queued garbage, and empties lost slots. Returns whether any were queued.
+fn run_lazy_free(server: &Server, lost: &mut LostSlots) -> bool {
+    let work = server.garbage.collect();
+    let has_work = !work.is_empty();
     server.garbage.free(work.garbage);
-    // This includes objects that other threads freed because they needed the memory.
-    server.stats.lazyfreed_objects.fetch_add(server.garbage.take_freed(), Ordering::Relaxed);
+    count_freed(server);
     lost.slots.extend(work.lost_slots);
     for table in empty(server, lost) {
         drop(table);
         yield_core();
     }
+    has_work
+}
+
+/// Counts the freed objects, including those that other threads freed because they needed the
+/// memory.
+fn count_freed(server: &Server) {
+    server.stats.lazyfreed_objects.fetch_add(server.garbage.take_freed(), Ordering::Relaxed);
 }
 
 /// Detaches the tables of slots that went to another node and have not come back. While a script
@@ -150,7 +184,6 @@ fn empty(server: &Server, lost: &mut LostSlots) -> Vec<Table> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::Millis;
     use crate::cluster::{Action, ClusterView, Input, Machine, Settings, nodes_conf};
     use crate::state::LazyFree;
 

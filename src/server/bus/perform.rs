@@ -37,6 +37,11 @@ impl Bus {
         }
         self.publish_lease();
         self.answer_committed();
+        // The replica must reach its primary's offset while that primary's writes are paused.
+        if let Some(server) = self.server.as_ref().filter(|_| self.machine.is_in_manual_failover())
+        {
+            server.replication.reads.note();
+        }
     }
 
     /// As [`Bus::perform`], but updates the cluster report for the workers even if no action

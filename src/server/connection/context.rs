@@ -2,6 +2,9 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
+use std::sync::Arc;
+
+use tokio::sync::Notify;
 
 use super::gateway::Gateways;
 use super::timing::Sampler;
@@ -9,7 +12,9 @@ use crate::engine::{Coroutines, Worker};
 use crate::resp::BufferPool;
 use crate::server::memory::thread_caches::WorkerCaches;
 use crate::server::replication::Replicator;
+use crate::server::ticks::Ticks;
 use crate::server::workers::balance::Balancer;
+use crate::server::workers::tick::WorkerTicks;
 use crate::state::Mail;
 
 pub(in crate::server) struct WorkerContext {
@@ -20,6 +25,9 @@ pub(in crate::server) struct WorkerContext {
     pub balancer: Balancer,
     pub sampler: Sampler,
     pub gateways: Gateways,
+    pub ticks: Arc<WorkerTicks>,
+    /// Wakes the task that calls [`Worker::refill_reserve`].
+    pub refill: Notify,
     pub(super) coroutines: RefCell<Coroutines>,
     /// Messages on their way from a mailbox to its session; empty in between.
     pub(super) mail: RefCell<VecDeque<Mail>>,
@@ -32,6 +40,7 @@ impl WorkerContext {
         worker: Worker,
         replicator: Replicator,
         balancer: Balancer,
+        ticks: Arc<WorkerTicks>,
     ) -> WorkerContext {
         let caches = RefCell::new(WorkerCaches::new(worker.index));
         let worker = RefCell::new(worker);
@@ -45,10 +54,17 @@ impl WorkerContext {
             balancer,
             sampler: Sampler::default(),
             gateways: Gateways::default(),
+            ticks,
+            refill: Notify::new(),
             coroutines: RefCell::default(),
             mail,
             reply_offset: Cell::new(0),
         }
+    }
+
+    #[inline]
+    pub(super) fn ticks(&self) -> &Ticks {
+        &self.ticks.ticks
     }
 
     /// Records that replies which depend on the log up to `offset` are about to be written.

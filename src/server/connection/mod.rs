@@ -106,7 +106,7 @@ pub(super) struct Connection {
     alarm: Option<(Millis, Pin<Box<Sleep>>)>,
     relayed: Relayed,
     usage: Usage,
-    timing: Option<Box<Timing>>,
+    timing: Option<Timing>,
 }
 
 /// Yields until the runtime has polled all other sockets. A task that simply wakes itself would get
@@ -161,7 +161,9 @@ impl Connection {
             let Connection { endpoint, session, context, .. } = self;
             let stream = endpoint.into_socket()?;
             return Some(Box::pin(async move {
-                replication::serve_replica(stream, session, &server, &context.replicator).await;
+                let WorkerContext { replicator, .. } = &*context;
+                replication::serve_replica(stream, session, &server, replicator, context.ticks())
+                    .await;
                 server.clients.remove(&client);
             }));
         }
@@ -333,6 +335,9 @@ impl Connection {
                 self.suspended = Some(suspended);
                 return;
             }
+        }
+        if self.session.is_out_of_time() {
+            self.context.sampler.note_long_turn();
         }
         self.session.give_buffers_back(&mut buffers);
         self.context.caches.borrow_mut().after_turn(&mut buffers);

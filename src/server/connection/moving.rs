@@ -20,6 +20,7 @@ use crate::engine::{Progress, Session};
 use crate::resp::OutputQueue;
 use crate::server::net::Socket;
 use crate::server::workers::Order;
+use crate::types::compact::prefetch_value;
 
 /// A connection on its way to another worker. The fields are those of [`Connection`].
 pub(in crate::server) struct Moving {
@@ -35,7 +36,7 @@ pub(in crate::server) struct Moving {
     is_write_postponed: bool,
     publishes: bool,
     overdue: SoftLimitTimer,
-    timing: Option<Box<Timing>>,
+    timing: Option<Timing>,
 }
 
 impl Connection {
@@ -43,6 +44,12 @@ impl Connection {
     /// move there.
     #[inline]
     pub(in crate::server) fn turn(&mut self, cx: &mut Context<'_>) -> Poll<Option<usize>> {
+        // After a pause this state has left the cache. Its misses should overlap.
+        if !self.is_write_postponed {
+            prefetch_value(self);
+            prefetch_value(&*self.session.client.shared);
+            self.budget.as_deref().into_iter().for_each(prefetch_value);
+        }
         let began = self.context.balancer.is_active().then(|| (Instant::now(), self.work_done()));
         if self.poll(cx).is_ready() {
             return Poll::Ready(None);

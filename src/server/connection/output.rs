@@ -51,6 +51,9 @@ impl Connection {
             stats.writes.add(sent.writes);
             stats.net_out_bytes.add(sent.bytes as u64);
             self.session.client.shared.net_out_bytes.add(sent.bytes as u64);
+            if worker.is_refill_due() {
+                self.context.refill.notify_one();
+            }
         }
         if self.timing.is_some() {
             self.update_timing(sent.bytes > 0);

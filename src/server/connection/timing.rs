@@ -1,18 +1,22 @@
 //! The measurement of request durations for `/metrics`: from a request's arrival to the first write
 //! of its reply.
 //!
-//! A worker times the first reads of each tick, and after those a weighted sample of the rest. A
-//! read that is not timed costs a decrement, and a write costs one test.
+//! A worker times a few hundred reads a second, and a weighted sample of the rest. A read that is
+//! not timed costs a decrement, and a write costs one test. Only a worker that may have let
+//! requests wait in their sockets asks the kernel for that time.
 
 use std::cell::Cell;
 use std::time::{Duration, Instant};
 
 use super::Connection;
 use crate::engine::Progress;
+use crate::server::ticks::{self, EACH_SECOND};
 use crate::state::ClientFlags;
 
-/// In each tick, this many reads are timed before sampling starts.
+/// This many reads are timed for each tick of the control loop, before sampling starts. A worker
+/// saves up those of one second.
 const EXACT_PER_TICK: u32 = 32;
+const EXACT_MAX: u32 = EXACT_PER_TICK * EACH_SECOND as u32;
 /// One in this many further reads is timed. It is prime, so that the same connection is not always
 /// chosen.
 const PERIOD: u32 = 127;
@@ -26,12 +30,24 @@ pub(in crate::server) struct Sampler {
     exact_left: Cell<u32>,
     /// The reads since the last sample, not counting the exact ones.
     skipped: Cell<u32>,
+    /// The number of the worker's latest tick.
+    ticked_at: Cell<u64>,
+    /// The worker is saturated, or has had a long turn since its latest tick.
+    may_lag: Cell<bool>,
 }
 
 impl Sampler {
-    /// Called ten times a second.
-    pub(in crate::server) fn tick(&self) {
-        self.exact_left.set(EXACT_PER_TICK);
+    /// Called on the worker's ticks.
+    pub(in crate::server) fn tick(&self, is_saturated: bool) {
+        let now = ticks::number();
+        let before = self.ticked_at.replace(now);
+        let elapsed = if before == 0 { EACH_SECOND } else { (now - before).min(EACH_SECOND) };
+        self.exact_left.update(|left| (left + EXACT_PER_TICK * elapsed as u32).min(EXACT_MAX));
+        self.may_lag.set(is_saturated);
+    }
+
+    pub(super) fn note_long_turn(&self) {
+        self.may_lag.set(true);
     }
 
     /// The number of reads that the next one stands for, if it is to be timed.
@@ -49,9 +65,7 @@ impl Sampler {
 
 /// A request that is being timed.
 pub(super) struct Timing {
-    read_at: Instant,
-    /// The time for which the request had waited in the socket.
-    queued: Duration,
+    arrived_at: Instant,
     weight: u32,
 }
 
@@ -64,7 +78,7 @@ impl Connection {
         }
     }
 
-    #[cold]
+    #[inline(never)]
     fn start_timing(&mut self, weight: u32) {
         let is_wanted = {
             let mut worker = self.context.worker.borrow_mut();
@@ -74,21 +88,24 @@ impl Connection {
         // Time only an idle connection. On a busy one, the next write answers an earlier request.
         let is_idle = self.progress == Progress::NeedsInput && self.backlog.is_none();
         if is_wanted && is_idle && self.timing.is_none() {
-            let queued = self.endpoint.time_since_input().filter(|&it| it > KERNEL_TICK_MAX);
-            let queued = queued.unwrap_or_default();
-            self.timing = Some(Box::new(Timing { read_at: Instant::now(), queued, weight }));
+            let may_lag = self.context.sampler.may_lag.get() || self.context.ticks().is_pending();
+            let queued = may_lag.then(|| self.endpoint.time_since_input()).flatten();
+            let queued = queued.filter(|&it| it > KERNEL_TICK_MAX);
+            let now = Instant::now();
+            let arrived_at = queued.and_then(|it| now.checked_sub(it)).unwrap_or(now);
+            self.timing = Some(Timing { arrived_at, weight });
         }
     }
 
     /// Records the timed request if its reply was just written. Forgets it if it is incomplete, has
     /// no reply, or blocks because the client asked for that.
-    #[cold]
+    #[inline(never)]
     pub(super) fn update_timing(&mut self, has_written: bool) {
         let is_blocked = self.session.client.flags.contains(ClientFlags::UNBLOCKABLE);
         let has_ended = self.progress == Progress::NeedsInput && !self.runnable;
         let timing = self.timing.take_if(|_| has_written || is_blocked || has_ended);
         if let Some(timing) = timing.filter(|_| has_written) {
-            let micros = (timing.read_at.elapsed() + timing.queued).as_micros() as u64;
+            let micros = timing.arrived_at.elapsed().as_micros() as u64;
             self.context.balancer.stats().requests.record(micros, timing.weight.into());
         }
     }

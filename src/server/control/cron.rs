@@ -9,10 +9,12 @@ use crate::server::aof;
 use crate::server::memory::cgroup::MemoryLimit;
 use crate::server::memory::resources;
 use crate::server::memory::resources::ThreadCache;
-use crate::server::memory::thread_caches::{self, CacheBudget};
+use crate::server::memory::thread_caches;
 use crate::server::process::oom_score::OomScore;
+use crate::server::ticks::{self, EACH_SECOND};
 use crate::state::conditions::Condition;
-use crate::state::metrics::memory::Resources;
+use crate::state::growth::GROWTH;
+use crate::state::metrics::memory::{Resources, growth_per_sample};
 use crate::state::{ClientFlags, Mail, Server};
 
 /// The interval between checks for idle connections.
@@ -22,13 +24,13 @@ const IDLE_CHECK_EVERY: Millis = Millis(1000);
 #[derive(Default)]
 pub(in crate::server) struct Cron {
     idle_checked: Millis,
-    /// The bytes that were allocated as of the first tick.
-    startup_bytes: u64,
+    /// The resident size at the previous tick, and the total of [`GROWTH`] at the latest sample.
+    resident: u64,
+    growth: Option<u64>,
     /// The value of `jemalloc-bg-thread` last passed to the allocator, or `None` before the first
     /// tick.
     frees_in_background: Option<bool>,
     thread_cache: ThreadCache,
-    cache_budget: CacheBudget,
     oom_score: OomScore,
     /// `None` in a sentinel, which holds no data.
     memory_limit: Option<MemoryLimit>,
@@ -41,13 +43,18 @@ impl Cron {
         Cron { memory_limit, ..Cron::default() }
     }
 
-    pub(in crate::server) fn tick(&mut self, server: &Arc<Server>, now: Millis) {
+    /// Returns whether the workers must trim their caches.
+    pub(in crate::server) fn tick(&mut self, server: &Arc<Server>, now: Millis) -> bool {
         sample_rates(server, now);
         self.memory_limit.iter_mut().for_each(|limit| limit.tick(server));
         server.log.release_unneeded();
-        self.watch_memory(server, now);
-        server.hot_keys.stop_if_due(server.moment(now));
-        self.cache_budget.tick(server);
+        let is_second = ticks::number().is_multiple_of(EACH_SECOND);
+        let must_trim = self.sample_memory(server, now, is_second)
+            && thread_caches::divide_budget(server, is_second);
+        record_memory(server, now);
+        if server.hot_keys.is_running() {
+            server.hot_keys.stop_if_due(server.moment(now));
+        }
         self.direct_allocator(server);
         let is_replica = server.conditions.load().contains(Condition::REPLICA);
         self.oom_score.update(&server.settings.load(), is_replica);
@@ -64,6 +71,7 @@ impl Cron {
                 migrate_client.close_idle();
             }
         }
+        must_trim
     }
 
     fn direct_allocator(&mut self, server: &Server) {
@@ -75,21 +83,34 @@ impl Cron {
         self.thread_cache.tick();
     }
 
-    /// Samples memory usage, and records the peak and whether `maxmemory` is exceeded.
-    fn watch_memory(&mut self, server: &Server, now: Millis) {
-        let read = |_: &Resources| thread_caches::set_apart(resources::read(self.startup_bytes));
-        let resources = server.memory.update(now, server, read);
-        if self.startup_bytes == 0 {
-            self.startup_bytes = resources.allocated;
+    /// Samples the allocator if memory may have grown, or if this tick `is_second`. Returns whether
+    /// it did. The resident size reveals the growth of threads that do not count their own.
+    fn sample_memory(&mut self, server: &Server, now: Millis, is_second: bool) -> bool {
+        let resident = resources::anonymous_bytes();
+        GROWTH.add(resident.saturating_sub(std::mem::replace(&mut self.resident, resident)));
+        let growth_max = growth_per_sample(server.settings.load().maxmemory);
+        let is_due = is_second
+            || self.growth.is_none_or(|before| GROWTH.total() - before >= growth_max)
+            || server.memory.needs_confirmation();
+        if is_due {
+            let is_first = self.growth.replace(GROWTH.total()).is_none();
+            server.memory.update(now, server, |previous| {
+                let sample = thread_caches::refresh_sample(*previous);
+                if is_first { Resources { startup: sample.allocated, ..sample } } else { sample }
+            });
         }
-        let peak = server.stats.peak_memory_bytes.fetch_max(resources.allocated, Ordering::Relaxed);
-        if resources.allocated > peak {
-            server.stats.peak_memory_secs.store(now.as_secs(), Ordering::Relaxed);
-        }
-        let limit = server.settings.load().maxmemory;
-        let exceeded = limit > 0 && server.keyspace.accounting().used() > limit;
-        server.memory.note_exceeded(exceeded, now);
+        is_due
     }
+}
+
+/// Records the peak of the latest sample, and whether `maxmemory` is exceeded.
+fn record_memory(server: &Server, now: Millis) {
+    let allocated = server.memory.load().allocated;
+    if allocated > server.stats.peak_memory_bytes.fetch_max(allocated, Ordering::Relaxed) {
+        server.stats.peak_memory_secs.store(now.as_secs(), Ordering::Relaxed);
+    }
+    let limit = server.settings.load().maxmemory;
+    server.memory.note_exceeded(limit > 0 && server.keyspace.accounting().used() > limit, now);
 }
 
 fn sample_rates(server: &Server, now: Millis) {

@@ -12,14 +12,13 @@ pub(super) mod shared_config;
 pub(super) mod shutdown;
 pub(super) mod turns;
 pub(super) mod unsupported;
+pub(super) mod wakeups;
 
 use std::future::poll_fn;
 use std::sync::Arc;
-use std::time::Duration;
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::oneshot;
-use tokio::time::MissedTickBehavior;
 
 use self::certificates::Reloader;
 use self::config_file::ConfigFile;
@@ -27,6 +26,7 @@ use self::cron::Cron;
 use self::pauses::Pauses;
 use self::shutdown::PendingShutdown;
 use self::turns::{Scheduler, Work};
+use self::wakeups::Wakeups;
 use super::accept::listeners::Listeners;
 use super::autopilot::shared::store::Store;
 use super::bus::{Bus, BusError};
@@ -38,15 +38,14 @@ use super::process::supervisor::Supervisor;
 use super::replication::{self, Replicator};
 use super::sentinel::SentinelDriver;
 use super::snapshot::{LoadError, Saver};
+use super::ticks::{self, TICK};
+use super::timer::Timer;
 use crate::engine::unix_millis;
 use crate::resp::Value;
 use crate::spec::CmdError;
 use crate::state::conditions::Condition;
 use crate::state::control::ReplyHandle;
 use crate::state::{ControlRequest, Request, Server};
-
-/// The interval of periodic work.
-const TICK: Duration = Duration::from_millis(100);
 
 /// A fatal error of the control plane. The process exits.
 #[derive(Debug, thiserror::Error)]
@@ -111,7 +110,11 @@ impl ControlLoop {
     ///
     /// # Errors
     /// On a fatal error at startup or later.
-    pub(super) async fn run(mut self, signals: Signals) -> Result<(), ControlError> {
+    pub(super) async fn run(
+        mut self,
+        signals: Signals,
+        mut wakeups: Wakeups<'_>,
+    ) -> Result<(), ControlError> {
         let Signals([mut terminate, mut interrupt, mut hangup]) = signals;
         if let Some(bus) = &mut self.bus {
             bus.start(Arc::clone(&self.server), self.replicator.clone())?;
@@ -120,8 +123,7 @@ impl ControlLoop {
             watch.start(Arc::clone(&self.server));
         }
         let mut loading = self.start_loading()?;
-        let mut ticks = tokio::time::interval(TICK);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut timer = Timer::new();
         loop {
             let proceed = tokio::select! {
                 biased;
@@ -134,11 +136,11 @@ impl ControlLoop {
                     self.tls_loaded(result);
                     true
                 }
-                _ = ticks.tick() => {
+                () = timer.expired() => {
                     if let Some(bus) = &mut self.bus {
                         bus.catch_up().await;
                     }
-                    self.tick()
+                    self.tick(&mut timer, &mut wakeups)
                 }
                 update = self.shared.updates.next() => {
                     let apply = |it: &mut Self| shared_config::apply(it, update);
@@ -184,13 +186,16 @@ impl ControlLoop {
         true
     }
 
-    fn tick(&mut self) -> bool {
+    /// Does the periodic work. Returns false if the process must exit.
+    fn tick(&mut self, timer: &mut Timer, wakeups: &mut Wakeups<'_>) -> bool {
         let now = unix_millis();
+        timer.set(TICK);
+        ticks::advance();
         if let Some(bus) = &mut self.bus {
             bus.tick(now);
         }
         self.membership.iter_mut().for_each(StandaloneMember::tick);
-        self.cron.tick(&self.server, now);
+        let must_trim = self.cron.tick(&self.server, now);
         self.listeners.tick(self.watch.as_ref().map_or(0, SentinelDriver::connection_count));
         self.clients_cron.tick(&self.server, now);
         self.reloader.tick(&self.server);
@@ -200,11 +205,12 @@ impl ControlLoop {
             bus.report_loaded();
         }
         self.saver.tick(&self.server, now);
-        super::autopilot::start_if_wanted(&self.server, &self.shared);
+        super::autopilot::start_if_wanted(&self.server, &self.shared, wakeups.autopilot());
         if !self.advance_shutdown(now) {
             return false;
         }
         self.pauses.tick(&self.server, now);
+        wakeups.tick(&self.server, now, must_trim);
         true
     }
 

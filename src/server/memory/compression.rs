@@ -4,16 +4,12 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use crate::base::Millis;
 use crate::config::Settings;
 use crate::keyspace::compression::{Compressor, Totals};
-use crate::state::Server;
-
-/// The interval between ticks while the setting is on, and while it is off.
-const INTERVAL: Duration = Duration::from_millis(100);
-const OFF_INTERVAL: Duration = Duration::from_millis(500);
+use crate::state::{Server, Wakeup};
 
 /// Set by the tests; see [`Compressor::compress_everything`].
 const TEST_VARIABLE: &str = "REDPOLL_COMPRESS_EVERYTHING";
@@ -21,6 +17,7 @@ const TEST_VARIABLE: &str = "REDPOLL_COMPRESS_EVERYTHING";
 /// A handle to the thread.
 pub(in crate::server) struct CompressionThread {
     compressor: Arc<Compressor>,
+    wakeup: Arc<Wakeup>,
     stop: Arc<AtomicBool>,
     thread: JoinHandle<()>,
 }
@@ -36,22 +33,32 @@ impl CompressionThread {
         let stop = Arc::new(AtomicBool::new(false));
         let shared = Arc::clone(&compressor);
         let stopped = Arc::clone(&stop);
+        let wakeup = Arc::new(Wakeup::new());
+        let (own, completed) = (Arc::clone(&wakeup), Arc::clone(&wakeup));
+        compressor.on_complete_sample(move || completed.notify());
         let builder = thread::Builder::new().name("compression".to_owned());
-        let thread = builder.spawn(move || run(&shared, &stopped))?;
-        Ok(CompressionThread { compressor, stop, thread })
+        let thread = builder.spawn(move || run(&shared, &own, &stopped))?;
+        Ok(CompressionThread { compressor, wakeup, stop, thread })
+    }
+
+    /// Wakes the thread if it has work. The control loop calls this on each tick.
+    pub(in crate::server) fn wake_if_due(&self, is_second: bool) {
+        if self.compressor.has_urgent_work() || (is_second && self.compressor.has_work()) {
+            self.wakeup.notify();
+        }
     }
 
     pub(in crate::server) fn stop(self) {
         self.stop.store(true, Ordering::Release);
-        self.compressor.wake();
+        self.wakeup.notify();
         drop(self.thread.join());
     }
 }
 
-fn run(compressor: &Compressor, stop: &AtomicBool) {
+fn run(compressor: &Compressor, wakeup: &Wakeup, stop: &AtomicBool) {
     let mut ticked_at = Instant::now();
     while !stop.load(Ordering::Acquire) {
-        compressor.wait(if compressor.is_on() { INTERVAL } else { OFF_INTERVAL });
+        wakeup.wait(None);
         let now = Instant::now();
         compressor.tick(Millis((now - ticked_at).as_millis() as u64));
         ticked_at = now;

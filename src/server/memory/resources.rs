@@ -4,6 +4,7 @@ use std::ffi::CStr;
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 use std::sync::LazyLock;
+use std::time::{Duration, Instant};
 
 use tikv_jemalloc_ctl::{background_thread, epoch, stats, stats_print, thread};
 
@@ -15,8 +16,8 @@ use crate::state::control::{MemoryRequest, ReplyHandle};
 use crate::state::metrics::memory::Resources;
 use crate::types::blocks;
 
-/// The number of ticks between checks of a thread's allocator cache: 5 seconds.
-const TICKS_PER_LOOK: u32 = 50;
+/// The interval between checks of a thread's allocator cache.
+const CHECK_EVERY: Duration = Duration::from_secs(5);
 /// A thread that has allocated and freed less than this since the last check is quiet.
 const QUIET_BYTES: u64 = 1 << 20;
 
@@ -30,31 +31,36 @@ pub(super) static SYSTEM_BYTES: LazyLock<u64> = LazyLock::new(|| {
 /// Its file describes the process that opened it, so no sample may precede `daemonize`.
 static RESIDENT_SIZE: LazyLock<ResidentSize> = LazyLock::new(ResidentSize::open);
 
-/// Takes a sample. Values that cannot be read stay zero.
-pub(in crate::server) fn read(startup: u64) -> Resources {
+/// Takes the sample that follows `previous`, in about 50 microseconds. Values that cannot be read
+/// are zero.
+pub(in crate::server) fn read(previous: Resources) -> Resources {
+    let allocator = || -> Result<[usize; 4], tikv_jemalloc_ctl::Error> {
+        epoch::advance()?;
+        let (allocated, active) = (stats::allocated::read()?, stats::active::read()?);
+        Ok([allocated, active, stats::resident::read()?, stats::metadata::read()?])
+    };
+    let [allocated, active, resident, metadata] =
+        allocator().unwrap_or_default().map(|it| it as u64);
+    let (rss, anonymous) = RESIDENT_SIZE.read_parts();
     let (user_micros, system_micros) = cpu_micros(libc::RUSAGE_SELF);
-    refresh_memory(Resources {
-        startup,
+    Resources {
+        allocated: allocated.saturating_sub(blocks::idle_bytes()),
+        active,
+        resident,
+        reclaimable: super::arenas::reclaimable_bytes() + blocks::reclaimable_bytes(),
+        dirty: resident.saturating_sub(active + metadata),
+        rss,
+        anonymous,
         system: *SYSTEM_BYTES,
         cpu_user_seconds: user_micros as f64 / 1e6,
         cpu_system_seconds: system_micros as f64 / 1e6,
-        ..Resources::default()
-    })
+        ..previous
+    }
 }
 
-/// Reads all memory sizes of a sample again, so that they are consistent with each other. Takes
-/// about 30 microseconds.
-pub(in crate::server) fn refresh_memory(mut resources: Resources) -> Resources {
-    let allocator = || -> Result<(usize, usize, usize), tikv_jemalloc_ctl::Error> {
-        epoch::advance()?;
-        Ok((stats::allocated::read()?, stats::active::read()?, stats::resident::read()?))
-    };
-    let (allocated, active, resident) = allocator().unwrap_or_default();
-    resources.allocated = (allocated as u64).saturating_sub(blocks::idle_bytes());
-    resources.active = active as u64;
-    resources.resident = resident as u64;
-    resources.rss = RESIDENT_SIZE.read();
-    resources
+/// [`ResidentSize::anonymous`] of this process.
+pub(in crate::server) fn anonymous_bytes() -> u64 {
+    RESIDENT_SIZE.anonymous()
 }
 
 /// A reader of the resident set size. It keeps its file open, so a reading takes a microsecond.
@@ -68,30 +74,24 @@ impl ResidentSize {
 
     /// The resident bytes, or zero if they are unknown.
     pub(in crate::server) fn read(&self) -> u64 {
-        self.field(1)
+        self.read_parts().0
     }
 
-    /// The resident bytes of mapped files, mainly the program. The kernel can reclaim them.
-    pub(in crate::server) fn of_files(&self) -> u64 {
-        self.field(2)
+    /// The resident bytes without those of mapped files, mainly the program. Only the kernel can
+    /// reclaim those.
+    pub(in crate::server) fn anonymous(&self) -> u64 {
+        self.read_parts().1
     }
 
-    fn field(&self, index: usize) -> u64 {
+    /// [`ResidentSize::read`] and [`ResidentSize::anonymous`], in one reading.
+    pub(in crate::server) fn read_parts(&self) -> (u64, u64) {
         let mut buffer = [0; 128];
         let len = self.0.as_ref().and_then(|file| file.read_at(&mut buffer, 0).ok()).unwrap_or(0);
-        let pages = str::from_utf8(&buffer[..len]).ok().and_then(|text| text.split(' ').nth(index));
-        pages.and_then(|pages| pages.parse::<u64>().ok()).unwrap_or(0) * page_bytes()
+        let fields = str::from_utf8(&buffer[..len]).unwrap_or_default().split(' ');
+        let mut sizes = fields.skip(1).map(|pages| pages.parse().unwrap_or(0) * page_bytes());
+        let (resident, of_files) = (sizes.next().unwrap_or(0), sizes.next().unwrap_or(0));
+        (resident, resident.saturating_sub(of_files))
     }
-}
-
-/// The bytes of the allocator's free pages that are still resident, in about 20 microseconds.
-pub(in crate::server) fn free_page_bytes() -> u64 {
-    let read = || -> Result<usize, tikv_jemalloc_ctl::Error> {
-        epoch::advance()?;
-        let used = stats::active::read()? + stats::metadata::read()?;
-        Ok(stats::resident::read()?.saturating_sub(used))
-    };
-    read().unwrap_or(0) as u64
 }
 
 /// Serves MEMORY MALLOC-STATS and MEMORY PURGE.
@@ -153,7 +153,7 @@ pub(in crate::server) fn flush_thread_caches() {
 /// megabytes, and keep the surrounding pages from being returned to the system.
 #[derive(Default)]
 pub(in crate::server) struct ThreadCache {
-    ticks: u32,
+    check_at: Option<Instant>,
     /// The thread's total of allocated and freed bytes at the last check, and at the last flush.
     seen: u64,
     flushed_at: u64,
@@ -162,17 +162,20 @@ pub(in crate::server) struct ThreadCache {
 }
 
 impl ThreadCache {
-    /// Called by the owning thread ten times a second. A busy thread flushes only once per
-    /// defragmentation pass, because its cached blocks pin the slabs that the pass should free.
-    pub(in crate::server) fn tick(&mut self) {
+    /// Called by the owning thread before it sleeps. Returns the time until the next call is due,
+    /// or `None` if the caches are empty. A busy thread flushes only once per defragmentation pass,
+    /// because its cached blocks pin the slabs that the pass should free.
+    pub(in crate::server) fn tick(&mut self) -> Option<Duration> {
         let pass = blocks::passes_started();
         if std::mem::replace(&mut self.pass, pass) != pass {
             flush_thread_caches();
         }
-        self.ticks = self.ticks.wrapping_add(1);
-        if self.ticks.is_multiple_of(TICKS_PER_LOOK) {
+        let now = Instant::now();
+        if self.check_at.take_if(|at| *at <= now).is_some() {
             self.check();
         }
+        let is_empty = moved_bytes() == self.flushed_at && blocks::thread_cache_bytes() == 0;
+        (!is_empty).then(|| *self.check_at.get_or_insert(now + CHECK_EVERY) - now)
     }
 
     fn check(&mut self) {

@@ -13,6 +13,7 @@ use tikv_jemalloc_ctl::{Access, AsName};
 
 use super::resources;
 use crate::resp::BufferPool;
+use crate::server::ticks::{self, EACH_SECOND};
 use crate::state::Server;
 use crate::state::metrics::memory::Resources;
 use crate::types::blocks;
@@ -27,8 +28,6 @@ const TCACHES_MIN: usize = 2;
 /// A worker measures its caches every `SHARE / BYTES_PER_TURN` turns of its connections. One turn
 /// rarely caches more than this.
 const BYTES_PER_TURN: usize = 32 * 1024;
-/// The ticks in a second. More workers get a tcache, and idle interpreters are freed, this often.
-const TICKS_PER_SECOND: u32 = 10;
 
 /// Workers whose index is below this may use their tcache.
 static TCACHES: AtomicUsize = AtomicUsize::new(usize::MAX);
@@ -55,41 +54,29 @@ fn cached_bytes() -> u64 {
     tcache_bytes() + POOLED.load(Ordering::Relaxed)
 }
 
-/// Like [`resources::refresh_memory`], but the cached bytes do not count as allocated.
-pub(in crate::server) fn refresh_sample(sample: Resources) -> Resources {
-    set_apart(resources::refresh_memory(sample))
-}
-
-/// Moves the cached bytes of a fresh sample out of its allocated bytes.
-pub(in crate::server) fn set_apart(sample: Resources) -> Resources {
+/// Like [`resources::read`], but the cached bytes do not count as allocated.
+pub(in crate::server) fn refresh_sample(previous: Resources) -> Resources {
+    let sample = resources::read(previous);
     let cached = cached_bytes().min(sample.allocated);
     Resources { allocated: sample.allocated - cached, cached, ..sample }
 }
 
-/// The control plane's side of the budget.
-#[derive(Default)]
-pub(in crate::server) struct CacheBudget {
-    ticks: u32,
-}
-
-impl CacheBudget {
-    /// Divides the budget. Called ten times a second, after a sample.
-    pub(in crate::server) fn tick(&mut self, server: &Server) {
-        self.ticks = self.ticks.wrapping_add(1);
-        let maxmemory = server.settings.load().maxmemory;
-        let workers = server.identity.worker_threads;
-        let mut tcaches = usize::MAX;
-        let mut share = usize::MAX;
-        if maxmemory > 0 {
-            let budget = tcache_budget(maxmemory, workers);
-            let before = TCACHES.load(Ordering::Relaxed);
-            let may_grow = self.ticks.is_multiple_of(TICKS_PER_SECOND);
-            tcaches = next_tcaches(before.min(workers), tcache_bytes(), budget, may_grow);
-            share = usize::try_from(budget / 2).unwrap_or(usize::MAX) / workers;
-        }
-        TCACHES.store(tcaches, Ordering::Relaxed);
-        SHARE.store(share, Ordering::Relaxed);
+/// Divides the budget, after a sample. Workers regain their tcache only if it `may_grow`, which
+/// should be about once a second. Returns whether a worker must give up its tcache.
+pub(in crate::server) fn divide_budget(server: &Server, may_grow: bool) -> bool {
+    let maxmemory = server.settings.load().maxmemory;
+    let workers = server.identity.worker_threads;
+    let before = TCACHES.load(Ordering::Relaxed).min(workers);
+    let mut tcaches = usize::MAX;
+    let mut share = usize::MAX;
+    if maxmemory > 0 {
+        let budget = tcache_budget(maxmemory, workers);
+        tcaches = next_tcaches(before, tcache_bytes(), budget, may_grow);
+        share = usize::try_from(budget / 2).unwrap_or(usize::MAX) / workers;
     }
+    TCACHES.store(tcaches, Ordering::Relaxed);
+    SHARE.store(share, Ordering::Relaxed);
+    tcaches < before
 }
 
 /// The number of workers that may use a tcache, given that `current` of them cache `bytes`. It
@@ -114,14 +101,15 @@ pub(in crate::server) struct WorkerCaches {
     /// The worker's part of [`POOLED`].
     pooled: usize,
     turns_left: usize,
-    ticks: u32,
+    /// The second, counted in ticks, in which idle interpreters were last freed.
+    second: u64,
 }
 
 impl WorkerCaches {
     pub(in crate::server) fn new(worker: usize) -> WorkerCaches {
         let may_use_tcache = true;
         let had_tcache = true;
-        WorkerCaches { worker, may_use_tcache, had_tcache, pooled: 0, turns_left: 0, ticks: 0 }
+        WorkerCaches { worker, may_use_tcache, had_tcache, pooled: 0, turns_left: 0, second: 0 }
     }
 
     /// Called after each turn of a connection.
@@ -133,10 +121,10 @@ impl WorkerCaches {
         }
     }
 
-    /// Called ten times a second.
+    /// Called on the worker's ticks.
     pub(in crate::server) fn tick(&mut self, server: &Server, buffers: &mut BufferPool) {
-        self.ticks = self.ticks.wrapping_add(1);
-        if self.ticks.is_multiple_of(TICKS_PER_SECOND) {
+        let second = ticks::number() / EACH_SECOND;
+        if std::mem::replace(&mut self.second, second) != second {
             server.scripts.free_idle_interpreter(self.worker, SHARE.load(Ordering::Relaxed));
         }
         self.trim(buffers);

@@ -67,7 +67,11 @@ pub(super) fn spawn_snapshot(server: &Arc<Server>, slots: SlotSet) -> Result<Rec
 }
 
 fn emit_snapshot(server: &Arc<Server>, slots: SlotSet, pieces: &Sender<Piece>) {
-    let wanted = SnapshotOptions { form: Form::Commands, slots: Some(slots), functions: false };
+    let wanted = SnapshotOptions {
+        slots: Some(slots),
+        functions: false,
+        ..SnapshotOptions::all(Form::Commands)
+    };
     let waits = || !pieces.is_closed();
     let started = begin_when_possible(server, &wanted, Urgency::Waits, waits, |_| {
         server.log.reader(server.log.end()).expect("the log's end is always readable")

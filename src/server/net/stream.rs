@@ -178,6 +178,23 @@ impl Stream {
         }
     }
 
+    /// Like `poll_read`, but without a wake-up. It always asks the kernel, which does not report a
+    /// socket below its [low-water mark](Stream::set_low_water) to the runtime.
+    pub(in crate::server) fn read_now(&mut self, into: &mut [u8]) -> Poll<io::Result<usize>> {
+        match self {
+            Stream::Tls(stream) => stream.read_now(into),
+            plain => receive_now(&plain.options(), into),
+        }
+    }
+
+    /// Makes input wake the reading task only once it has this many bytes, or has ended.
+    ///
+    /// # Errors
+    /// If the system rejects the option.
+    pub(in crate::server) fn set_low_water(&self, bytes: usize) -> io::Result<()> {
+        process::set_receive_low_water(self.options().as_fd(), bytes)
+    }
+
     /// Writes as much as possible without blocking.
     ///
     /// # Errors
@@ -188,6 +205,14 @@ impl Stream {
             Stream::Tls(stream) => stream.try_write(bytes),
             Stream::Unix(stream) => stream.try_write(bytes),
         }
+    }
+}
+
+/// Reads from a non-blocking socket once. Pending if it is empty.
+pub(super) fn receive_now(socket: &SockRef<'_>, into: &mut [u8]) -> Poll<io::Result<usize>> {
+    match io::Read::read(&mut &**socket, into) {
+        Err(error) if error.kind() == io::ErrorKind::WouldBlock => Poll::Pending,
+        result => Poll::Ready(result),
     }
 }
 

@@ -11,8 +11,10 @@ pub(super) mod side_thread;
 pub(super) mod supervisor;
 mod syscalls;
 
+#[cfg(target_os = "linux")]
+pub(super) use syscalls::register_readable;
 pub(crate) use syscalls::send_signal;
 pub(super) use syscalls::{
     SocketQueue, daemonize, is_init, is_writable, open_syslog, page_bytes, queued_bytes,
-    reap_children, receive_usage, syslog, time_since_input, user_id,
+    reap_children, receive_usage, set_receive_low_water, syslog, time_since_input, user_id,
 };

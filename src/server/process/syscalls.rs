@@ -87,6 +87,39 @@ pub(in crate::server) fn time_since_input(_: BorrowedFd<'_>) -> Option<Duration>
     None
 }
 
+/// Registers a descriptor with the calling thread's runtime, which then reports its input.
+///
+/// # Errors
+/// If the system refuses that.
+#[cfg(target_os = "linux")]
+pub(in crate::server) fn register_readable(
+    fd: std::os::fd::OwnedFd,
+) -> io::Result<tokio::io::unix::AsyncFd<std::os::fd::OwnedFd>> {
+    // SAFETY: an `OwnedFd` keeps one descriptor open until it is dropped.
+    Ok(unsafe {
+        tokio::io::unix::AsyncFd::register_with_interest(fd, tokio::io::Interest::READABLE)
+    }?)
+}
+
+/// Makes a socket count as readable only with this many bytes, at its end, or after an error.
+///
+/// # Errors
+/// If the system rejects the option.
+pub(in crate::server) fn set_receive_low_water(
+    socket: BorrowedFd<'_>,
+    bytes: usize,
+) -> io::Result<()> {
+    use std::os::fd::AsRawFd;
+    let value = c_int::try_from(bytes).unwrap_or(c_int::MAX);
+    let (from, length) = ((&raw const value).cast(), size_of::<c_int>() as libc::socklen_t);
+    let socket = socket.as_raw_fd();
+    // SAFETY: the call reads `length` bytes of `value`, which outlives it.
+    match unsafe { libc::setsockopt(socket, libc::SOL_SOCKET, libc::SO_RCVLOWAT, from, length) } {
+        0 => Ok(()),
+        _ => Err(io::Error::last_os_error()),
+    }
+}
+
 /// One of a socket's queues in the kernel.
 #[derive(Clone, Copy)]
 pub(in crate::server) enum SocketQueue {

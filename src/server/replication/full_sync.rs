@@ -60,6 +60,8 @@ pub(super) struct Waiting {
     since: Millis,
     /// The replica accepts a diskless transfer, which ends with an EOF marker.
     eof: bool,
+    /// The client wants only the snapshot, as a backup does.
+    rdb_only: bool,
     form: Form,
     events: Sender<Event>,
 }
@@ -87,7 +89,10 @@ impl Waiting {
         let is_short = is_valkey && announced.version >= (9, 1);
         let back_lengths = if is_short { BackLengths::Short } else { BackLengths::Long };
         let form = Form { filter: announced.filter, target: Target { dialect, back_lengths } };
-        (Waiting { since: now, eof: announced.eof, form, events }, receiver)
+        (
+            Waiting { since: now, eof: announced.eof, rdb_only: announced.rdb_only, form, events },
+            receiver,
+        )
     }
 }
 
@@ -113,6 +118,11 @@ impl FullSyncs {
     pub(super) fn enroll(self: &Arc<Self>, waiting: Waiting) {
         self.state.lock().waiting.push(waiting);
         self.start_if_due(unix_millis());
+    }
+
+    /// Whether replicas wait for a later call of [`FullSyncs::start_if_due`].
+    pub(super) fn has_waiting(&self) -> bool {
+        !self.state.lock().waiting.is_empty()
     }
 
     /// Starts a full sync if none is running and the waiting replicas have waited long enough.
@@ -160,10 +170,15 @@ impl FullSyncs {
     fn make(&self, waiting: Vec<Waiting>, form: Form, diskless: bool) {
         let mut rng = Rng::from_entropy();
         let mark = diskless.then(|| random_mark(&mut rng));
+        // Compression takes several times as long as the rest of a sync, so only files get it.
+        let may_compress = !diskless || waiting.iter().any(|one| one.rdb_only);
         let events: Vec<Sender<Event>> = waiting.into_iter().map(|one| one.events).collect();
         let replicas = events.len();
         let flushes = self.server.persistence.flushes.load(Ordering::Relaxed);
-        let Some((dataset, point)) = self.begin(&events, mark, form, &mut rng) else { return };
+        let Some((dataset, point)) = self.begin(&events, mark, (form, may_compress), &mut rng)
+        else {
+            return;
+        };
         tracing::info!(
             replicas,
             offset = point.position.offset,
@@ -190,14 +205,15 @@ impl FullSyncs {
         &self,
         events: &[Sender<Event>],
         mark: Option<Mark>,
-        form: Form,
+        (form, may_compress): (Form, bool),
         rng: &mut Rng,
     ) -> Option<(Dataset, SyncPoint)> {
         let server = &*self.server;
         // A filter can exclude the functions, and always excludes all keys.
         let slots = form.filter.map(|_| SlotSet::empty());
         let functions = form.filter.is_none_or(|filter| filter.functions);
-        let wanted = SnapshotOptions { form: iter::Form::Records(form.target), slots, functions };
+        let form = iter::Form::Records(form.target);
+        let wanted = SnapshotOptions { form, slots, functions, may_compress };
         let waits = || !events.iter().all(Sender::is_closed);
         iter::begin_when_possible(&self.server, &wanted, Urgency::Waits, waits, |guard| {
             let name = ReplId::random(rng);

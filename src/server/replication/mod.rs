@@ -32,6 +32,7 @@ pub(super) use self::requests::serve;
 pub(super) use self::role::{replicate_from, restore};
 pub(super) use self::sender::{OnlineReplicas, serve_replica};
 pub(super) use self::thread::ReplicationThread;
+use super::ticks::Ticks;
 use crate::cluster::OldData;
 use crate::state::control::{FailoverRequest, ReplyHandle};
 
@@ -82,6 +83,8 @@ pub(super) struct Replicator {
     orders: UnboundedSender<Order>,
     full_syncs: Arc<FullSyncs>,
     pub online: Arc<OnlineReplicas>,
+    /// The replication thread's ticks.
+    pub ticks: Arc<Ticks>,
 }
 
 impl Replicator {

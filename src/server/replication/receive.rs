@@ -3,6 +3,7 @@
 use std::io::{self, Write};
 use std::path::Path;
 use std::sync::mpsc::{RecvTimeoutError, channel};
+use std::task::Poll;
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
@@ -68,6 +69,8 @@ pub(super) enum LinkError {
     Unrunnable(String),
     #[error("the link was killed")]
     Killed,
+    #[error("this replica is being promoted")]
+    Promoted,
 }
 
 impl LinkError {
@@ -124,6 +127,25 @@ impl Wire {
             0 => Err(LinkError::Closed),
             count => Ok(count),
         }
+    }
+
+    /// Reads what has arrived, without waiting. Returns the number of bytes, which may be zero. The
+    /// next regular read finds out if the connection has ended.
+    pub(super) fn read_arrived(&mut self) -> Result<usize, LinkError> {
+        const PIECE_BYTES: usize = 16 * 1024;
+        let before = self.buffer.len();
+        while self.buffer.len() - before < READ_BYTES {
+            let filled = self.buffer.len();
+            self.buffer.resize(filled + PIECE_BYTES, 0);
+            let read = self.stream.read_now(&mut self.buffer[filled..]);
+            let count = if let Poll::Ready(Ok(count)) = read { count } else { 0 };
+            self.buffer.truncate(filled + count);
+            // A short read has emptied a plain socket. With TLS, further records may follow.
+            if read?.is_pending() || count == 0 || (count < PIECE_BYTES && !self.stream.is_tls()) {
+                break;
+            }
+        }
+        Ok(self.buffer.len() - before)
     }
 
     /// Sends a keepalive newline to the primary, unless that would block.

@@ -4,7 +4,6 @@
 use std::io;
 use std::sync::Arc;
 use std::thread::JoinHandle;
-use std::time::Duration;
 
 use tokio::runtime::Builder;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
@@ -25,14 +24,11 @@ use crate::replication::role::Input;
 use crate::resp::Value;
 use crate::server::control::answer_to;
 use crate::server::memory::resources::ThreadCache;
+use crate::server::ticks::{self, EACH_SECOND, EACH_TICK, Ticks};
 use crate::state::Server;
 use crate::state::conditions::Condition;
 use crate::state::control::FailoverRequest;
 
-/// The interval of periodic work.
-const TICK: Duration = Duration::from_millis(100);
-/// The interval at which replicas are counted and the backlog's TTL is checked.
-const CRON_EVERY: Millis = Millis(1_000);
 /// The PING in the replication stream that keeps replicas' links alive.
 const PING: &[u8] = b"*1\r\n$4\r\nping\r\n";
 
@@ -51,17 +47,19 @@ impl ReplicationThread {
         let (orders, receiver) = unbounded_channel();
         let copies = FullSyncs::new(Arc::clone(&server));
         let online = OnlineReplicas::of(&server);
-        let replicator = Replicator { orders, full_syncs: Arc::clone(&copies), online };
+        let ticks = Arc::new(Ticks::default());
+        let full_syncs = Arc::clone(&copies);
+        let replicator = Replicator { orders, full_syncs, online, ticks: Arc::clone(&ticks) };
         let runtime = Builder::new_current_thread().enable_all().build()?;
         let thread = std::thread::Builder::new().name("replication".to_owned());
         let thread = thread.spawn(move || {
             let owner = ReplicationLoop {
-                link: PrimaryLink::new(Arc::clone(&server)),
+                link: PrimaryLink::new(Arc::clone(&server), Arc::clone(&ticks)),
                 server,
                 copies,
                 failover: None,
-                looked: Millis::ZERO,
-                pinged: Millis::ZERO,
+                ticks,
+                ping_at: 0,
             };
             LocalSet::new().block_on(&runtime, owner.run(receiver));
         })?;
@@ -85,51 +83,68 @@ struct ReplicationLoop {
     link: PrimaryLink,
     copies: Arc<FullSyncs>,
     failover: Option<CoordinatedFailover>,
-    looked: Millis,
-    pinged: Millis,
+    ticks: Arc<Ticks>,
+    /// The number of the tick at which the next PING is due.
+    ping_at: u64,
 }
 
 impl ReplicationLoop {
     async fn run(mut self, mut orders: UnboundedReceiver<Order>) {
-        let mut ticks = tokio::time::interval(TICK);
-        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        let server = Arc::clone(&self.server);
         let mut thread_cache = ThreadCache::default();
-        'turns: loop {
-            let order = if server.replication.is_replica() {
-                let mut kept = std::pin::pin!(self.link.maintain());
-                // Handle ticks inside this loop, so that they do not drop the link's future.
-                loop {
-                    tokio::select! {
-                        biased;
-                        order = next_order(&mut orders) => match perform_in_place(&server, order) {
-                            None => {}
-                            Some(order) => break Some(order),
-                        },
-                        _ = ticks.tick() => {
-                            thread_cache.tick();
-                            self.copies.start_if_due(unix_millis());
-                        }
-                        () = &mut kept => continue 'turns,
-                    }
-                    server.refresh_role(unix_millis());
-                    forget_disconnected(&server, unix_millis());
-                }
+        loop {
+            let order = if self.server.replication.is_replica() {
+                self.replicate(&mut orders, &mut thread_cache).await
             } else {
+                if let Some(delay) = thread_cache.tick() {
+                    self.ticks.request_at(ticks::number() + ticks::period_of(delay) + 1);
+                }
                 tokio::select! {
                     biased;
-                    order = next_order(&mut orders) => perform_in_place(&server, order),
-                    _ = ticks.tick() => None,
+                    order = next_order(&mut orders) => perform_in_place(&self.server, order),
+                    () = self.ticks.receive() => None,
                 }
             };
             match order {
                 Some(Order::Stop) => return,
-                Some(order) => self.perform(order),
-                None => {
-                    thread_cache.tick();
-                    self.tick(unix_millis());
+                Some(order) => {
+                    self.perform(order);
+                    self.ticks.request(EACH_TICK);
                 }
+                None => self.tick(unix_millis()),
             }
+        }
+    }
+
+    /// Runs the link to the primary. Returns the order that has ended it, or `None` if this node
+    /// has stopped being a replica by itself.
+    async fn replicate(
+        &mut self,
+        orders: &mut UnboundedReceiver<Order>,
+        thread_cache: &mut ThreadCache,
+    ) -> Option<Order> {
+        let server = &*self.server;
+        let drain = self.link.drain();
+        let mut link = std::pin::pin!(self.link.maintain());
+        loop {
+            self.ticks.request(if self.copies.has_waiting() { EACH_TICK } else { EACH_SECOND });
+            tokio::select! {
+                biased;
+                order = next_order(orders) => {
+                    if let Some(order) = perform_in_place(server, order) {
+                        if matches!(order, Order::Promote { .. }) {
+                            drain.finish(link).await;
+                        }
+                        return Some(order);
+                    }
+                }
+                () = self.ticks.receive() => {
+                    thread_cache.tick();
+                    self.copies.start_if_due(unix_millis());
+                }
+                () = &mut link => return None,
+            }
+            server.refresh_role(unix_millis());
+            forget_disconnected(server, unix_millis());
         }
     }
 
@@ -199,7 +214,7 @@ impl ReplicationLoop {
         }
     }
 
-    /// Periodic work on a primary.
+    /// Periodic work on a primary. It asks for further ticks only while something depends on time.
     fn tick(&mut self, now: Millis) {
         self.copies.start_if_due(now);
         match self.next_failover_step(now) {
@@ -216,12 +231,16 @@ impl ReplicationLoop {
                 return;
             }
         }
-        if now.since(self.looked) >= CRON_EVERY {
-            self.looked = now;
-            self.server.refresh_role(now);
-            forget_disconnected(&self.server, now);
-            self.ping(now);
-            self.forget_backlog(now);
+        self.server.refresh_role(now);
+        forget_disconnected(&self.server, now);
+        self.ping();
+        self.forget_backlog(now);
+        if self.failover.is_some() || self.copies.has_waiting() {
+            self.ticks.request(EACH_TICK);
+        }
+        let counts_replicas = self.server.settings.load().min_replicas_to_write > 0;
+        if counts_replicas || !self.server.replication.lock().disconnected.is_empty() {
+            self.ticks.request(EACH_SECOND);
         }
     }
 
@@ -234,24 +253,35 @@ impl ReplicationLoop {
     }
 
     /// Sends the periodic PING to the replicas.
-    fn ping(&mut self, now: Millis) {
+    fn ping(&mut self) {
         let server = &self.server;
-        let period = server.settings.load().repl_ping_replica_period;
+        let now = ticks::number();
+        let next_second = (now + 1).next_multiple_of(EACH_SECOND);
+        if server.replication.lock().replicas.is_empty() {
+            self.ping_at = 0;
+            return;
+        }
+        let period = u64::from(server.settings.load().repl_ping_replica_period) * EACH_SECOND;
         let is_paused = server.conditions.load().intersects(Condition::WRITES_WAIT);
-        let alone = server.replication.lock().replicas.is_empty();
-        if !alone && !is_paused && now.since(self.pinged) >= Millis::from_secs(u64::from(period)) {
-            self.pinged = now;
+        if self.ping_at == 0 || self.ping_at > now + period {
+            self.ping_at = next_second;
+        } else if now >= self.ping_at && !is_paused {
+            self.ping_at = now - now % EACH_SECOND + period;
             server.log.append_if_active(PING);
         }
+        self.ticks.request_at(self.ping_at.max(next_second));
     }
 
     /// Frees the backlog after `repl-backlog-ttl` without replicas.
     fn forget_backlog(&mut self, now: Millis) {
-        let ttl = self.server.settings.load().repl_backlog_ttl;
+        let ttl = Millis::from_secs(self.server.settings.load().repl_backlog_ttl);
         let role = self.server.replication.lock();
-        let since = role.alone_since.filter(|_| role.backlog_after.is_some());
+        let since = role.alone_since.filter(|_| role.backlog_after.is_some() && ttl > Millis::ZERO);
         drop(role);
-        if ttl > 0 && since.is_some_and(|since| now.since(since) > Millis::from_secs(ttl)) {
+        let Some(since) = since else { return };
+        let left = ticks::period_of(ttl.since(now.since(since)).to_duration());
+        self.ticks.request_at(ticks::number().saturating_add(left.max(EACH_SECOND)));
+        if now.since(since) > ttl {
             // This is not worth killing a script for, so a later tick tries again.
             let keyspace_lock = self.server.keyspace.keyspace_lock();
             let Ok(guard) = keyspace_lock.exclusive_unless_reserved() else { return };

@@ -48,11 +48,13 @@ pub(in crate::server) struct SnapshotOptions {
     pub slots: Option<SlotSet>,
     /// Whether to include the function libraries.
     pub functions: bool,
+    /// Whether `rdbcompression` applies. Otherwise strings stay uncompressed.
+    pub may_compress: bool,
 }
 
 impl SnapshotOptions {
     pub(in crate::server) fn all(form: Form) -> SnapshotOptions {
-        SnapshotOptions { form, slots: None, functions: true }
+        SnapshotOptions { form, slots: None, functions: true, may_compress: true }
     }
 }
 
@@ -102,7 +104,8 @@ pub(in crate::server) fn begin_loaded(
         match wanted.form {
             Form::Commands => Box::new(CommandEncoder::in_pieces()),
             Form::Records(target) => {
-                let encoder = RecordEncoder::new(settings.rdbcompression, hints(&settings), clock);
+                let compress = settings.rdbcompression && wanted.may_compress;
+                let encoder = RecordEncoder::new(compress, hints(&settings), clock);
                 Box::new(encoder.with_required_version(&needs).for_target(target))
             }
         }
@@ -281,7 +284,11 @@ mod tests {
 
     fn begin_now(server: &Arc<Server>, slots: Option<SlotSet>) -> Option<Dataset> {
         let guard = server.keyspace.keyspace_lock().exclusive();
-        begin(server, &guard, &SnapshotOptions { form: Form::Commands, slots, functions: false })
+        begin(
+            server,
+            &guard,
+            &SnapshotOptions { slots, functions: false, ..SnapshotOptions::all(Form::Commands) },
+        )
     }
 
     #[test]

@@ -2,34 +2,34 @@
 //! may move to another worker ([`balance`]).
 
 pub(super) mod balance;
+pub(super) mod tick;
 
 use std::future::poll_fn;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::task::Poll;
 use std::thread::JoinHandle;
 
-use tokio::runtime::{Builder, Handle, LocalOptions, LocalRuntime};
+use tokio::runtime::{Builder, LocalOptions, LocalRuntime};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
-use tokio::time::MissedTickBehavior;
 
 use self::balance::Balancer;
+use self::tick::WorkerTicks;
 use super::accept::Acceptor;
 use super::connection::moving::Moving;
 use super::connection::reserved::{self, Permit};
 use super::connection::trunk::incoming::IncomingTrunk;
 use super::connection::{Connection, WorkerContext, gateway};
-use super::memory::resources::{ThreadCache, thread_cpu_micros};
 use super::net::{Socket, tls};
 use super::replication::Replicator;
 use crate::base::{Millis, Rng};
 use crate::engine::{Session, Worker, unix_millis};
 use crate::state::clients::client::{Admission, Origin};
-use crate::state::{Client, ClientShared, Server};
+use crate::state::growth::GROWTH;
+use crate::state::{Client, ClientShared, Server, WorkerStats};
 
-/// How often a worker resynchronizes its clock, trims its caches and reports its load.
-const TICK_EVERY: Millis = Millis(100);
+/// The most memory that the kernel takes for a new connection before the node limits its buffers.
+const NEW_SOCKET_BYTES: u64 = 128 * 1024;
 
 /// An order to a worker thread.
 pub(super) enum Order {
@@ -50,12 +50,20 @@ pub(super) enum Order {
 
 /// A handle to one worker thread.
 #[derive(Clone)]
-pub(super) struct WorkerHandle(UnboundedSender<Order>);
+pub(super) struct WorkerHandle {
+    orders: UnboundedSender<Order>,
+    ticks: Arc<WorkerTicks>,
+}
 
 impl WorkerHandle {
     /// Sends an order. It is dropped if the worker has ended, because the process is then exiting.
     pub(super) fn order(&self, order: Order) {
-        drop(self.0.send(order));
+        drop(self.orders.send(order));
+    }
+
+    /// See [`WorkerTicks::offer`].
+    pub(super) fn offer_tick(&self, stats: &WorkerStats, now: Millis, is_forced: bool) {
+        self.ticks.offer(stats, now, is_forced);
     }
 }
 
@@ -68,24 +76,23 @@ pub(super) fn spawn(
     server: Arc<Server>,
     replicator: Replicator,
 ) -> std::io::Result<(WorkerHandle, JoinHandle<()>)> {
-    let (sender, receiver) = unbounded_channel();
-    let own = WorkerHandle(sender.clone());
+    let (orders, receiver) = unbounded_channel();
     let (report, started) = std::sync::mpsc::channel();
     let thread = std::thread::Builder::new().name(format!("worker-{index}")).spawn(move || {
         super::memory::arenas::bind_worker(index);
         let runtime = match build_runtime() {
             Ok(runtime) => runtime,
-            Err(error) => return drop(report.send(error)),
+            Err(error) => return drop(report.send(Err(error))),
         };
-        let balancer = Balancer::new(index, Arc::clone(&server), own);
-        drop(report);
+        let ticks = Arc::new(WorkerTicks::new(runtime.metrics()));
+        let handle = WorkerHandle { orders, ticks: Arc::clone(&ticks) };
+        let balancer = Balancer::new(index, Arc::clone(&server), handle.clone());
+        drop(report.send(Ok(handle)));
         let worker = Worker::new(index, server, Rng::from_entropy());
-        runtime.block_on(run(Rc::new(WorkerContext::new(worker, replicator, balancer)), receiver));
+        let context = WorkerContext::new(worker, replicator, balancer, ticks);
+        runtime.block_on(run(Rc::new(context), receiver));
     })?;
-    if let Ok(error) = started.recv() {
-        return Err(error);
-    }
-    Ok((WorkerHandle(sender), thread))
+    Ok((started.recv().map_err(std::io::Error::other)??, thread))
 }
 
 /// Builds the runtime of the calling worker. Unlike a `LocalSet`, a local runtime adds no further
@@ -102,9 +109,10 @@ fn build_runtime() -> std::io::Result<LocalRuntime> {
 }
 
 async fn run(context: Rc<WorkerContext>, mut orders: UnboundedReceiver<Order>) {
-    tokio::task::spawn_local(tick(Rc::clone(&context)));
+    tokio::task::spawn_local(tick::run(Rc::clone(&context)));
     tokio::task::spawn_local(notify_durable(Rc::clone(&context)));
     tokio::task::spawn_local(send_appends(Rc::clone(&context)));
+    tokio::task::spawn_local(refill_reserve(Rc::clone(&context)));
     while let Some(order) = orders.recv().await {
         match order {
             Order::Serve(socket, origin) => serve(socket, origin, &context, converse),
@@ -126,33 +134,6 @@ async fn run(context: Rc<WorkerContext>, mut orders: UnboundedReceiver<Order>) {
             }
             Order::Stop => return,
         }
-    }
-}
-
-/// Does a worker's periodic work.
-async fn tick(context: Rc<WorkerContext>) {
-    let mut ticks = tokio::time::interval(TICK_EVERY.to_duration());
-    // Trunks count their silence in ticks, and the worker's own delay is no silence of a peer.
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut thread_cache = ThreadCache::default();
-    let runtime = Handle::current().metrics();
-    loop {
-        ticks.tick().await;
-        context.worker.borrow_mut().clock.resync();
-        thread_cache.tick();
-        let busy = runtime.worker_total_busy_duration(0);
-        context.balancer.tick(busy);
-        context.sampler.tick();
-        context.gateways.tick(&context);
-        crate::state::account::ACCOUNT.report();
-        let stats = context.balancer.stats();
-        let (user, system) = thread_cpu_micros();
-        stats.busy_micros.store(busy.as_micros() as u64, Ordering::Relaxed);
-        stats.ticked_at.store(unix_millis().0, Ordering::Relaxed);
-        stats.cpu_user_micros.store(user, Ordering::Relaxed);
-        stats.cpu_system_micros.store(system, Ordering::Relaxed);
-        let server = &context.worker.borrow().server;
-        context.caches.borrow_mut().tick(server, &mut context.buffers.borrow_mut());
     }
 }
 
@@ -178,6 +159,14 @@ async fn send_appends(context: Rc<WorkerContext>) {
     context.replicator.online.send_own_appends(&server).await;
 }
 
+/// Evicts keys ahead of need. As a task of its own, it runs after the replies that are ready.
+async fn refill_reserve(context: Rc<WorkerContext>) {
+    loop {
+        context.refill.notified().await;
+        context.worker.borrow_mut().refill_reserve();
+    }
+}
+
 /// Registers a connection, which was admitted when it was accepted, and begins to serve it.
 fn serve(
     socket: Socket,
@@ -187,6 +176,7 @@ fn serve(
 ) {
     let server = Arc::clone(&context.worker.borrow().server);
     let now = unix_millis();
+    GROWTH.add(NEW_SOCKET_BYTES);
     let shared = Arc::new(ClientShared::new(server.clients.next_id(), origin, now));
     server.clients.insert(Arc::clone(&shared));
     let mut client = Client::new(Arc::clone(&shared), false);

@@ -25,6 +25,7 @@ use parking_lot::Mutex;
 pub use self::admission::{Admission, Holding, Need, Purpose};
 pub use self::precedence::Precedence;
 use self::queue::{Queue, UNUSED_MAX_IF_AWAITED, UNUSED_MAX_IF_EXHAUSTED};
+use super::growth::GROWTH;
 use crate::base::{CachePadded, Millis};
 use crate::resp::encoder::SHARED_PUSH_MIN;
 
@@ -151,6 +152,9 @@ impl Account {
         let change = UNREPORTED.take();
         if change != 0 {
             self.charged.fetch_add(change, Relaxed);
+        }
+        if change > 0 {
+            GROWTH.add(change as u64);
         }
     }
 

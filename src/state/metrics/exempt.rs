@@ -99,6 +99,10 @@ impl Corrector {
         Correction { estimate: counted.min(estimate) + rise, not_counted: allocated - counted }
     }
 
+    pub(super) fn is_confirming(&self) -> bool {
+        self.rise.is_some()
+    }
+
     /// The part of a sample's excess over the estimate that takes effect now.
     fn confirm(&mut self, now: Millis, excess: u64) -> u64 {
         if excess <= SMALL_RISE {

@@ -207,10 +207,10 @@ impl HotKeys {
 }
 
 impl crate::state::Server {
-    /// The moment `time`, with the latest sample of the CPU time.
+    /// The moment `time`, with the CPU time so far.
     #[must_use]
     pub fn moment(&self, time: Millis) -> Moment {
-        let resources = self.memory.load();
+        let resources = self.read_memory(time);
         Moment { time, cpu_seconds: [resources.cpu_user_seconds, resources.cpu_system_seconds] }
     }
 }

@@ -10,6 +10,7 @@ use super::exempt::{Corrector, Exempt, Sample};
 use crate::base::{CachePadded, Millis};
 use crate::state::Server;
 use crate::state::account::ACCOUNT;
+use crate::state::growth::GROWTH;
 use crate::state::leaks::{Leaks, Resource};
 use crate::types::memory::allocated;
 
@@ -30,7 +31,13 @@ pub struct Resources {
     pub cached: u64,
     pub active: u64,
     pub resident: u64,
+    /// The slabs that defragmentation could free.
+    pub reclaimable: u64,
+    /// Free pages that the allocator has not yet returned to the system.
+    pub dirty: u64,
     pub rss: u64,
+    /// The part of `rss` that is not mapped from files.
+    pub anonymous: u64,
     /// Allocated when the node had started and held no key.
     pub startup: u64,
     /// Memory of the machine.
@@ -39,8 +46,8 @@ pub struct Resources {
     pub cpu_system_seconds: f64,
 }
 
-/// The latest resource sample. The control plane refreshes it on every tick, and other threads do
-/// when they need a newer one.
+/// The latest resource sample, which all threads share. The control plane refreshes it when memory
+/// may have grown and otherwise once a second. Other threads do when they need a newer one.
 #[derive(Debug, Default)]
 pub struct MemorySampler {
     latest: Mutex<Resources>,
@@ -50,9 +57,11 @@ pub struct MemorySampler {
     /// The sum of the connections' [`OutputShare`]s of unsent output.
     unsent_output: Arc<CachePadded<AtomicU64>>,
     expected_input: Arc<CachePadded<AtomicU64>>,
-    /// Refreshes all memory sizes of a sample. Unset if no such query is available.
+    /// Takes the sample that follows a given one. Unset if no such query is available.
     probe: OnceLock<fn(Resources) -> Resources>,
     read_at: AtomicU64,
+    /// The total of [`GROWTH`] before the latest sample.
+    growth: AtomicU64,
     /// The duration of the latest sample between ticks, in microseconds.
     cost_micros: AtomicU64,
     exceeded: Exceeded,
@@ -65,6 +74,15 @@ pub struct MemorySampler {
 #[derive(Debug)]
 pub struct SnapshotExemption {
     _shared: Arc<()>,
+}
+
+/// The growth after which the control plane samples the allocator on its next tick. It bounds the
+/// memory that can escape the accounting for longer than that.
+#[inline]
+#[must_use]
+pub fn growth_per_sample(maxmemory: u64) -> u64 {
+    const GROWTH_MAX: u64 = 1 << 20;
+    if maxmemory == 0 { GROWTH_MAX } else { (maxmemory / 64).clamp(1, GROWTH_MAX) }
 }
 
 /// The bytes by which the unsent output of all connections may exceed the free memory.
@@ -148,6 +166,7 @@ impl MemorySampler {
         mut read: impl FnMut(&Resources) -> Resources,
     ) -> Resources {
         let mut latest = self.latest.lock();
+        self.growth.store(GROWTH.total(), Ordering::Relaxed);
         let accounting = server.keyspace.accounting();
         for attempt in 1..=ATTEMPTS {
             let exempt = Exempt::of(server, now);
@@ -168,6 +187,19 @@ impl MemorySampler {
         self.read_at.store(now.0, Ordering::Relaxed);
         self.system.store(latest.system, Ordering::Relaxed);
         *latest
+    }
+
+    /// The most that memory has grown since the latest sample.
+    #[inline]
+    #[must_use]
+    pub fn growth(&self) -> u64 {
+        GROWTH.total().saturating_sub(self.growth.load(Ordering::Relaxed))
+    }
+
+    /// Whether the latest sample has shown a rise that only a further sample can confirm.
+    #[must_use]
+    pub fn needs_confirmation(&self) -> bool {
+        self.corrector.lock().is_confirming()
     }
 
     /// Exempts the memory of a snapshot. Drop the result after the snapshot's values.

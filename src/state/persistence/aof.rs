@@ -161,6 +161,15 @@ impl Aof {
         }
     }
 
+    /// Whether a request or a note waits for the AOF thread.
+    #[must_use]
+    pub fn has_requests(&self) -> bool {
+        self.is_scheduled()
+            || self.is_reload_wanted()
+            || self.flush() == Flush::Requested
+            || self.has_newer_snapshot.load(Ordering::Acquire)
+    }
+
     /// Requests a rewrite. If `busy`, the rewrite is scheduled for later instead of started.
     pub fn request_rewrite(&self, busy: bool) -> RewriteRequest {
         if !busy {

@@ -8,6 +8,7 @@ mod barrier;
 pub mod durability;
 pub mod own_expiries;
 pub mod promotions;
+pub mod reads;
 pub mod shard;
 mod stored_log;
 pub mod writer_queue;
@@ -17,6 +18,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use parking_lot::{Mutex, MutexGuard};
 
 use self::promotions::Promotions;
+use self::reads::ReplicaReads;
 use self::writer_queue::WriterQueue;
 use super::Server;
 use super::conditions::Condition;
@@ -37,6 +39,7 @@ pub struct Replication {
     /// The number of the primary's commands that were applied in parallel.
     pub applied_in_parallel: AtomicU64,
     pub promotions: Promotions,
+    pub reads: ReplicaReads,
     pub old_replicas: Mutex<OldReplicas>,
     pub origin: StreamOrigin,
     pub own_files: Mutex<OwnFiles>,
@@ -51,6 +54,7 @@ impl Replication {
             writers: WriterQueue::default(),
             applied_in_parallel: AtomicU64::new(0),
             promotions: Promotions::default(),
+            reads: ReplicaReads::default(),
             old_replicas: Mutex::default(),
             origin: StreamOrigin::default(),
             own_files: Mutex::default(),

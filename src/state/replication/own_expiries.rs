@@ -61,6 +61,13 @@ impl OwnExpiries {
         Some(name)
     }
 
+    /// Whether [`OwnExpiries::take_due`] may return a key. It waits for no lock.
+    #[must_use]
+    pub fn may_be_due(&self, now: Millis) -> bool {
+        let is_due = |inner: &Inner| inner.due.first().is_some_and(|(at, _)| at.is_over(now));
+        !self.is_empty() && self.inner.try_lock().is_none_or(|inner| is_due(&inner))
+    }
+
     /// The number of keys with a replica-local expiry.
     #[must_use]
     pub fn len(&self) -> usize {

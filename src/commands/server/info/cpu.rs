@@ -9,11 +9,11 @@ use crate::state::WorkerStats;
 
 pub(super) const FIELDS: &[Field] = &[
     gauge("used_cpu_sys", "System CPU seconds of the process.", |it| {
-        Value::Seconds(it.server.memory.load().cpu_system_seconds)
+        Value::Seconds(it.server.read_memory(it.now).cpu_system_seconds)
     })
     .cumulative(),
     gauge("used_cpu_user", "User CPU seconds of the process.", |it| {
-        Value::Seconds(it.server.memory.load().cpu_user_seconds)
+        Value::Seconds(it.server.read_memory(it.now).cpu_user_seconds)
     })
     .cumulative(),
     always("used_cpu_sys_children", "0.000000"),
@@ -21,15 +21,15 @@ pub(super) const FIELDS: &[Field] = &[
     gauge(
         "used_cpu_sys_main_thread",
         "System CPU seconds of the busiest worker. That worker saturates first. The value can be \
-         100 ms old.",
+         a second old.",
         |it| busiest_worker(it, |worker| &worker.cpu_system_micros),
     )
     .cumulative()
     .on_gateway(Rule::Max),
     gauge(
         "used_cpu_user_main_thread",
-        "User CPU seconds of the busiest worker. That worker saturates first. The value can be 100 \
-         ms old.",
+        "User CPU seconds of the busiest worker. That worker saturates first. The value can be a \
+         second old.",
         |it| busiest_worker(it, |worker| &worker.cpu_user_micros),
     )
     .cumulative()

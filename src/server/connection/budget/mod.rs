@@ -18,6 +18,7 @@ use crate::server::net::SocketBuffers;
 use crate::state::account::{
     ACCOUNT, Admission, Charge, DELAYED_REVIEW_EVERY, Holding, PORTION_MIN, Unfilled,
 };
+use crate::state::growth::GROWTH;
 
 /// Input up to this size is worth copying, to free the rest of its buffer.
 const SHRUNK_MAX: usize = 128 * 1024;
@@ -177,7 +178,12 @@ impl Connection {
             || budget.admission.has_work()
             || (budget.portion == PORTION_MIN && bytes > 2 * PORTION_MIN);
         let shared = &self.session.client.shared;
+        let had_reviews = shared.charged.load(Relaxed) > 0;
         shared.charged.store(if needs_review { bytes.max(1) as u64 } else { 0 }, Relaxed);
+        if needs_review && !had_reviews {
+            ACCOUNT.report();
+            GROWTH.wake();
+        }
         let awaits_trunk = self.backlog.is_some()
             && matches!(&self.endpoint, Endpoint::Link(link) if link.has_credit());
         let is_queued = budget.admission.is_waiting() || budget.turn.is_queued() || awaits_trunk;

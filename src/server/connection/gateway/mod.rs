@@ -30,6 +30,7 @@ use crate::engine::Progress;
 use crate::gateway::{self, Closure, Next, Router};
 use crate::resp::OutputQueue;
 use crate::server::net::{is_tls_hello, log_rejection};
+use crate::server::ticks::EACH_TICK;
 use crate::state::ClientFlags;
 use crate::types::compact::prefetch_value;
 
@@ -119,6 +120,8 @@ impl Gateway {
             ready!(self.home.resume(cx));
         }
         self.follow_account(cx);
+        // The tick flushes the trunks, and follows the outages that this turn may find.
+        self.home.context.ticks().request(EACH_TICK);
         let outcome = self.serve(cx);
         self.settle(cx);
         outcome

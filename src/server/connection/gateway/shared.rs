@@ -16,6 +16,7 @@ use crate::engine::Worker;
 use crate::gateway::{Layout, Outages};
 use crate::server::connection::WorkerContext;
 use crate::server::connection::trunk::outgoing::Trunks;
+use crate::server::ticks::EACH_TICK;
 use crate::state::conditions::Condition;
 
 /// The most bytes that one read takes from a link or a trunk.
@@ -82,22 +83,29 @@ impl Gateways {
         self.is_isolated.get()
     }
 
-    /// Called ten times a second.
+    /// Called on the worker's ticks, which every change of the view, the settings or the node's
+    /// conditions causes. Asks for the next tick while it measures the time of a problem.
     pub(in crate::server) fn tick(&self, context: &Rc<WorkerContext>) {
         let mut worker = context.worker.borrow_mut();
         let is_used = worker.settings().has_gateway() || !self.wakers.borrow().is_empty();
         self.wake_connections(&mut worker, is_used);
+        if self.lacking_since.get().is_some() {
+            context.ticks().request(EACH_TICK);
+        }
         // Trunks outlast the closing of the gateway's ports.
         let was_used = self.layout.borrow().is_some();
         let Some(layout) = (is_used || was_used).then(|| self.layout(&mut worker)).flatten() else {
             return;
         };
         self.follow_outages(&layout, &mut worker);
-        self.trunks.tick(&layout, worker.settings());
+        self.trunks.tick(&layout, worker.settings(), context.ticks());
         if worker.index == 0 {
             self.report_cut_off(&layout, &mut worker);
         }
         drop(worker);
+        if !(self.outages.borrow().is_empty() && self.cut_off_since.borrow().is_empty()) {
+            context.ticks().request(EACH_TICK);
+        }
         for id in self.outages.borrow().nodes().filter(|&id| is_used && layout.is_primary(id)) {
             layout.reachable(id).into_iter().for_each(|node| self.trunks.prepare(context, node));
         }

@@ -4,6 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
 use super::{Shared, TrunkLink, drive, stall_max};
@@ -15,13 +16,14 @@ use crate::resp::Encoder;
 use crate::server::connection::endpoint::Endpoint;
 use crate::server::connection::{Connection, WorkerContext};
 use crate::server::net::{Socket, Stream};
+use crate::server::ticks;
 use crate::server::workers::Order;
 use crate::spec::{CmdError, CmdResult};
 use crate::state::clients::client::{Admission, Origin};
 use crate::state::{Client, ClientShared, Server};
 
-/// The interval at which a trunk is checked for silence.
-const WATCH_EVERY: Duration = Duration::from_millis(500);
+/// The interval at which a trunk with links is checked for silence.
+const WATCH_EVERY: Duration = Duration::from_secs(1);
 
 /// A trunk on its way to the worker that serves it.
 pub(in crate::server) struct IncomingTrunk {
@@ -82,10 +84,12 @@ impl IncomingTrunk {
 /// otherwise pop an element that no client gets. Only intervals that this worker has seen count, so
 /// its own long command is no silence.
 async fn until_stalled(trunk: &Shared, silence: &Cell<Duration>, context: &WorkerContext) {
-    while silence.get() < stall_max(context.worker.borrow_mut().settings()) {
-        tokio::time::sleep(WATCH_EVERY).await;
-        let is_idle = trunk.borrow().is_idle();
-        silence.update(|time| if is_idle { Duration::ZERO } else { time + WATCH_EVERY });
+    while silence.get() <= stall_max(context.worker.borrow_mut().settings()) {
+        // A link opens only with input, and `drive` is polled before this.
+        let is_idle = || trunk.borrow().is_idle();
+        poll_fn(|_| if is_idle() { Poll::Pending } else { Poll::Ready(()) }).await;
+        context.ticks().sleep(ticks::period_of(WATCH_EVERY)).await;
+        silence.update(|time| if is_idle() { Duration::ZERO } else { time + WATCH_EVERY });
     }
 }
 

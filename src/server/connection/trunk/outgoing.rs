@@ -20,6 +20,7 @@ use crate::resp::encode_command;
 use crate::server::connection::WorkerContext;
 use crate::server::connection::gateway::dial::{Dialled, Purpose, TIME_LIMIT, connect};
 use crate::server::peer::{LOGIN_REPLY_MAX, call};
+use crate::server::ticks::{self, EACH_SECOND, EACH_TICK, TICK, Ticks};
 
 /// After a failed dial, new links fail for this long without another one.
 const REDIAL_PAUSE: Duration = Duration::from_millis(20);
@@ -27,12 +28,11 @@ const REDIAL_PAUSE: Duration = Duration::from_millis(20);
 const ASK_AGAIN_AFTER: Duration = Duration::from_secs(10);
 /// A trunk that has been silent for this many ticks must answer a probe before it takes a link.
 /// Requests that have not been sent can be retried, but those sent to a hung node cannot.
-const SILENT_TICKS_MAX: u32 = 2;
+const SILENT_TICKS_MAX: u64 = 2;
 /// A trunk with links is probed at this interval, so that both ends notice a silent failure.
-const HEARTBEAT_TICKS: u32 = 10;
+const HEARTBEAT_TICKS: u64 = EACH_SECOND;
 /// If a probe is unanswered for this many ticks, the next link gets a new trunk.
 const PROBE_TICKS_MAX: u32 = 50;
-const TICK: Duration = Duration::from_millis(100);
 
 /// The way in which a new link reaches its node.
 pub(in crate::server::connection) enum Access {
@@ -53,9 +53,11 @@ struct Outgoing {
     node: ViewNode,
     settings: Arc<Settings>,
     trunk: Shared,
-    silent_ticks: Cell<u32>,
+    /// The numbers of the ticks of the latest input, and of the next heartbeat.
+    heard_at: Cell<u64>,
+    heartbeat_at: Cell<u64>,
+    /// The worker's own ticks without an answer to a probe, so its delay is no silence of the peer.
     probe_ticks: Cell<u32>,
-    ticks: Cell<u32>,
 }
 
 impl Outgoing {
@@ -65,6 +67,10 @@ impl Outgoing {
         (&old.ip, old.port, old.tls_port) == (&node.ip, node.port, node.tls_port)
             && self.settings.tls_cluster == settings.tls_cluster
             && self.settings.has_secrets_of(settings)
+    }
+
+    fn is_silent(&self) -> bool {
+        ticks::number() >= self.heard_at.get() + SILENT_TICKS_MAX
     }
 
     fn has_stalled(&self, settings: &Settings) -> bool {
@@ -94,7 +100,8 @@ impl Trunks {
         login: &[u8],
     ) -> Poll<Result<Access, String>> {
         let Some(outgoing) = self.find(context, node) else { return self.dial(context, node) };
-        if outgoing.silent_ticks.get() >= SILENT_TICKS_MAX {
+        context.ticks().request(EACH_TICK);
+        if outgoing.is_silent() {
             outgoing.trunk.borrow_mut().probe();
             return Poll::Pending;
         }
@@ -151,9 +158,9 @@ impl Trunks {
         }
     }
 
-    /// Called ten times a second. A trunk to a node without slots closes as soon as it is idle, so
-    /// that the node can shut down without losing a request.
-    pub fn tick(&self, layout: &Layout, settings: &Settings) {
+    /// Called on the worker's ticks. A trunk to a node without slots closes as soon as it is idle,
+    /// so that the node can shut down without losing a request.
+    pub fn tick(&self, layout: &Layout, settings: &Settings, ticks: &Ticks) {
         self.dials
             .borrow_mut()
             .retain(|&id, it| matches!(it, Dial::Running) || layout.node(id).is_some());
@@ -161,7 +168,6 @@ impl Trunks {
             debug_assert!(Rc::strong_count(outgoing) > 1, "an open trunk has a task");
             let mut trunk = outgoing.trunk.borrow_mut();
             trunk.flush();
-            outgoing.silent_ticks.update(|ticks| ticks.saturating_add(1));
             outgoing
                 .probe_ticks
                 .update(|ticks| if trunk.is_probing() { ticks.saturating_add(1) } else { 0 });
@@ -170,9 +176,16 @@ impl Trunks {
                 trunk.lose();
                 continue;
             };
-            outgoing.ticks.update(|ticks| (ticks + 1) % HEARTBEAT_TICKS);
-            if outgoing.ticks.get() == 0 && !trunk.is_idle() {
-                trunk.probe();
+            if !trunk.is_idle() {
+                let now = ticks::number();
+                if now >= outgoing.heartbeat_at.get() {
+                    outgoing.heartbeat_at.set((now + 1).next_multiple_of(HEARTBEAT_TICKS));
+                    trunk.probe();
+                }
+                ticks.request_at(outgoing.heartbeat_at.get());
+            }
+            if trunk.is_probing() {
+                ticks.request(EACH_TICK);
             }
             if outgoing.probe_ticks.get() == PROBE_TICKS_MAX {
                 self.changed.notify_waiters();
@@ -218,18 +231,21 @@ async fn carry(context: &WorkerContext, node: ViewNode, settings: Arc<Settings>,
         node,
         settings,
         trunk: Rc::new(RefCell::new(Trunk::new(Side::Gateway))),
-        silent_ticks: Cell::new(0),
+        heard_at: Cell::new(ticks::number()),
+        heartbeat_at: Cell::new(ticks::number() + HEARTBEAT_TICKS),
         probe_ticks: Cell::new(0),
-        ticks: Cell::new(0),
     });
+    context.ticks().request(EACH_TICK);
     trunks.open.borrow_mut().push(Rc::clone(&outgoing));
     let on_input = || {
         outgoing.probe_ticks.set(0);
-        if outgoing.silent_ticks.replace(0) >= SILENT_TICKS_MAX {
+        if outgoing.is_silent() {
             trunks.changed.notify_waiters();
         }
+        outgoing.heard_at.set(ticks::number());
     };
     drive(dialled.stream, &outgoing.trunk, context, on_input).await;
+    context.ticks().request(EACH_TICK);
     trunks.open.borrow_mut().retain(|other| !Rc::ptr_eq(other, &outgoing));
     trunks.changed.notify_waiters();
 }

@@ -41,6 +41,13 @@ impl ClientBudget {
         }
     }
 
+    /// Whether any connection waits for admission, or holds memory that only a review can measure.
+    pub fn needs_reviews(server: &Server) -> bool {
+        let is_charged = |client: &ClientShared| client.charged.load(Relaxed) > 0;
+        ACCOUNT.waiting() > 0
+            || (ACCOUNT.charged() > 0 && !server.clients.filter(is_charged).is_empty())
+    }
+
     /// `charged` is the part of the observed usage that is charged to the account.
     pub fn step(&mut self, server: &Server, now: Millis, seen: &Observation, charged: u64) {
         let was_on = ACCOUNT.is_on();

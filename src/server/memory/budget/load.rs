@@ -3,8 +3,9 @@
 
 use super::super::resources::{self, ResidentSize};
 use crate::base::{Millis, NoRoom};
-use crate::engine::unix_millis;
+use crate::engine::{allocated_bytes, unix_millis};
 use crate::state::Server;
+use crate::state::growth::GROWTH;
 
 /// A load stops this far below the limit, plus 0.5% of it for the kernel's page tables. The loading
 /// threads may still add the values that they are decoding.
@@ -13,6 +14,8 @@ const MARGIN: u64 = 2 << 20;
 const SPARE_PART: u64 = 16;
 /// A stream stops earlier by its latest growth, but by at most `1 / GROWTH_PART` of the limit.
 const GROWTH_PART: u64 = 32;
+/// A stream is measured again when `1 / ROOM_PART` of its room may have been used.
+const ROOM_PART: u64 = 16;
 /// A stream continues while buffers have `1 / BUFFERS_PART` of the limit. The budget frees those.
 const BUFFERS_PART: u64 = 16;
 
@@ -51,25 +54,46 @@ pub(in crate::server) struct StreamBudget {
     resident: ResidentSize,
     checked_at: Millis,
     last_resident: u64,
+    /// The limit at the latest measurement, and the [`allocation_total`] at which the next is due.
+    limit: u64,
+    due_at: u64,
 }
 
 impl StreamBudget {
     pub(in crate::server) fn open() -> StreamBudget {
         let resident = ResidentSize::open();
-        StreamBudget { last_resident: resident.read(), resident, checked_at: Millis::ZERO }
+        StreamBudget {
+            last_resident: resident.read(),
+            resident,
+            checked_at: Millis::ZERO,
+            limit: 0,
+            due_at: 0,
+        }
     }
 
-    /// Called before the replica applies more commands. Measures at most once per millisecond.
+    /// Called before the replica applies more commands. Measures when the process may have used up
+    /// a part of its room, or the stream `is_parallel`, because those threads do not count
+    /// their allocations. Measures at most once per millisecond.
     ///
     /// # Errors
     /// If the stream must stop.
-    pub(in crate::server) fn check(&mut self, server: &Server) -> Result<(), NoRoom> {
+    pub(in crate::server) fn check(
+        &mut self,
+        server: &Server,
+        is_parallel: bool,
+    ) -> Result<(), NoRoom> {
         let Some(limit) = server.settings.load().memory_base.cgroup_limit else { return Ok(()) };
+        let total = allocation_total();
+        if total < self.due_at && limit == self.limit && !is_parallel {
+            return Ok(());
+        }
         let now = unix_millis();
         if std::mem::replace(&mut self.checked_at, now) == now {
             return Ok(());
         }
         let resident = self.resident.read();
+        self.limit = limit;
+        self.due_at = total + room(resident, limit) / ROOM_PART;
         let before = std::mem::replace(&mut self.last_resident, resident);
         let growth = resident.saturating_sub(before).min(limit / GROWTH_PART);
         if fits(resident + growth, limit) {
@@ -86,8 +110,18 @@ impl StreamBudget {
     }
 }
 
+/// A count that grows at least as fast as the process. It includes the calling thread's latest
+/// batch, which [`GROWTH`] gets only before the next.
+fn allocation_total() -> u64 {
+    GROWTH.total() + allocated_bytes()
+}
+
+fn room(resident: u64, limit: u64) -> u64 {
+    limit.saturating_sub(resident + MARGIN + limit / 200)
+}
+
 fn fits(resident: u64, limit: u64) -> bool {
-    resident + MARGIN + limit / 200 <= limit
+    room(resident, limit) > 0
 }
 
 /// Frees what it can in a process at its limit, whose data takes `used` bytes.

@@ -1,6 +1,10 @@
 //! The memory budget: the `budget` thread, which keeps the node within the container's limit. This
 //! file measures. [`clients`] applies the result to clients' buffers, and [`governor`] to what
-//! snapshots and the replication log hold. Without a limit, the thread does nothing.
+//! snapshots and the replication log hold.
+//!
+//! The thread polls while memory grows, is tight, or connections need reviews. Otherwise it sleeps
+//! for a second, or until [`GROWTH`] has advanced by a small part of the room. Without a limit, it
+//! sleeps until the settings change.
 
 mod clients;
 mod governor;
@@ -8,8 +12,8 @@ mod load;
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
-use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
@@ -23,26 +27,31 @@ use crate::engine::unix_millis;
 use crate::replication::flow_control::FlowState;
 use crate::state::account::ACCOUNT;
 use crate::state::conditions::Condition;
+use crate::state::growth::GROWTH;
 use crate::state::metrics::memory::Resources;
 use crate::state::replication::writer_queue::Credit;
 use crate::state::{ClientFlags, ClientShared, Mail, Server};
 
-/// The interval between steps while memory grows or is tight, otherwise, and without a limit.
+/// The interval between steps while memory grows or is tight, and otherwise while the thread polls.
 const BUSY_INTERVAL: Duration = Duration::from_millis(5);
 const IDLE_INTERVAL: Duration = Duration::from_millis(25);
-const OFF_INTERVAL: Duration = Duration::from_millis(500);
-/// The first two are divided by this near the limit, which writes can reach within milliseconds.
+/// They are divided by this near the limit, which writes can reach within milliseconds.
 const NEAR_DIVISOR: u32 = 2;
 const NEAR_BYTES: u64 = 64 << 20;
 /// Memory grows far more slowly than this, so a large room needs few samples.
 const GROWTH_PER_MILLISECOND_MAX: u64 = 16 << 20;
+/// The longest sleep. Only this bounds the time in which other processes' growth is noticed.
+const SLEEP_MAX: Duration = Duration::from_secs(1);
+/// A sleep ends when memory may have grown by `1 / GROWTH_PART` of the room, within these bounds.
+const GROWTH_PART: u64 = 32;
+const GROWTH_MIN: u64 = 128 << 10;
+const GROWTH_MAX: u64 = 16 << 20;
 /// The least interval between two checks for free pages, until little room is left.
 const PURGE_INTERVAL: Millis = Millis(20);
 
 /// A handle to the budget's thread.
 pub(in crate::server) struct BudgetThread {
-    /// The thread ends when this is dropped.
-    alive: Sender<()>,
+    stop: Arc<AtomicBool>,
     thread: JoinHandle<()>,
 }
 
@@ -50,18 +59,30 @@ impl BudgetThread {
     /// # Errors
     /// If the thread cannot be created.
     pub(in crate::server) fn start(server: &Arc<Server>) -> io::Result<BudgetThread> {
-        let (alive, ended) = channel();
+        let stop = Arc::new(AtomicBool::new(false));
+        let stopped = Arc::clone(&stop);
         let mut driver = Driver::new(Arc::clone(server));
-        let run =
-            move || while ended.recv_timeout(driver.step()) == Err(RecvTimeoutError::Timeout) {};
+        let run = move || {
+            while !stopped.load(SeqCst) {
+                GROWTH.wakeup.wait(driver.step());
+            }
+        };
         Ok(BudgetThread {
-            alive,
+            stop,
             thread: thread::Builder::new().name("budget".to_owned()).spawn(run)?,
         })
     }
 
+    /// Wakes the thread if the limit or `maxmemory` may have changed.
+    pub(in crate::server) fn on_new_settings(&self, server: &Server) {
+        if ACCOUNT.is_on() || server.settings.load().memory_base.budget_limit.is_some() {
+            GROWTH.wakeup.notify();
+        }
+    }
+
     pub(in crate::server) fn stop(self) {
-        drop(self.alive);
+        self.stop.store(true, SeqCst);
+        GROWTH.wakeup.notify();
         drop(self.thread.join());
     }
 }
@@ -77,6 +98,8 @@ struct Driver {
     stepped_at: Millis,
     purge_checked_at: Millis,
     last_used: u64,
+    /// The total of [`GROWTH`] at the latest step.
+    last_growth: u64,
     slows_writers: bool,
     /// Memory outside this process has taken the room.
     is_crowded: bool,
@@ -95,20 +118,23 @@ impl Driver {
             stepped_at: Millis::ZERO,
             purge_checked_at: Millis::ZERO,
             last_used: 0,
+            last_growth: 0,
             slows_writers: false,
             is_crowded: false,
         }
     }
 
-    /// Measures and acts once. Returns the time until the next step.
-    fn step(&mut self) -> Duration {
+    /// Measures and acts once. Returns the time until the next step, unless an event comes first.
+    fn step(&mut self) -> Option<Duration> {
+        GROWTH.disarm();
+        let growth = GROWTH.total();
         let now = Millis(self.started.elapsed().as_millis() as u64);
         let elapsed = now.since(std::mem::replace(&mut self.stepped_at, now));
         let Some(limit) = self.server.settings.load().memory_base.budget_limit else {
             self.pace_writers(&Verdict::default(), elapsed, &Observation::default());
             self.report(&Observation::default());
             ClientBudget::turn_off(&self.server, now);
-            return OFF_INTERVAL;
+            return None;
         };
         let mut seen = self.observe(now, limit);
         if seen.room() < seen.held.max(limit / 8) && self.purge(now, &seen) {
@@ -122,8 +148,25 @@ impl Driver {
         if verdict.drops_largest && !has_dropped {
             self.drop_largest(&seen);
         }
-        let has_grown = seen.used > std::mem::replace(&mut self.last_used, seen.used);
+        Some(self.plan_next_step(&seen, growth))
+    }
+
+    /// The time until the next step. `growth` is the total of [`GROWTH`] before `seen` was taken.
+    fn plan_next_step(&mut self, seen: &Observation, growth: u64) -> Duration {
+        let allowance = (seen.room() / GROWTH_PART).clamp(GROWTH_MIN, GROWTH_MAX);
+        let counted = growth - std::mem::replace(&mut self.last_growth, growth);
+        let measured = seen.used.saturating_sub(std::mem::replace(&mut self.last_used, seen.used));
         let is_pacing = self.slows_writers || !ACCOUNT.balance().is_ample();
+        let is_refusing = ACCOUNT.refuses_clients.load(Relaxed);
+        if !is_pacing && !is_refusing && counted.max(measured) < allowance {
+            // Arm the counter first: a connection that needs a review from now on ends the sleep.
+            GROWTH.wake_at(growth + allowance);
+            if !ClientBudget::needs_reviews(&self.server) {
+                return SLEEP_MAX;
+            }
+            GROWTH.disarm();
+        }
+        let has_grown = measured > 0;
         let safe = Millis(if is_pacing { 0 } else { seen.room() / GROWTH_PER_MILLISECOND_MAX });
         let interval = if has_grown || is_pacing { BUSY_INTERVAL } else { IDLE_INTERVAL };
         let interval = interval.max(safe.min(REVIEW_INTERVAL).to_duration());
@@ -131,8 +174,7 @@ impl Driver {
     }
 
     fn observe(&mut self, now: Millis, limit: u64) -> Observation {
-        let resident = self.resident.read();
-        let anonymous = resident.saturating_sub(self.resident.of_files());
+        let (resident, anonymous) = self.resident.read_parts();
         let headroom = self.usage.read(now, resident, self.server.clients.count() as u64);
         let below = |limit: u64, measured: Option<u64>| match measured {
             Some(headroom) => headroom.min(limit.saturating_sub(anonymous)),
@@ -164,7 +206,7 @@ impl Driver {
             return false;
         }
         self.purge_checked_at = now;
-        let is_worthwhile = resources::free_page_bytes() >= seen.held_min() / 2;
+        let is_worthwhile = self.server.read_memory(unix_millis()).dirty >= seen.held_min() / 2;
         if is_worthwhile {
             resources::purge();
         }
@@ -214,6 +256,8 @@ impl Driver {
             (true, Some(_)) => {}
         }
         server.stats.budget.is_slowing.store(rate.is_some(), Relaxed);
+        // The time before the slowdown, when this thread may have slept, earns nothing.
+        let elapsed = if was_slowing { elapsed } else { Millis::ZERO };
         let credit = rate.map(|rate| {
             let earned = rate.saturating_mul(elapsed.0) / 1000 + verdict.released;
             Credit { earned, burst: earned.max(rate / 10) }
@@ -275,7 +319,7 @@ impl Driver {
 pub(in crate::server) fn has_room_for_second_dataset(server: &Server) -> bool {
     let settings = server.settings.load();
     let Some(limit) = settings.memory_base.budget_limit else { return true };
-    let Resources { allocated, rss, .. } = server.memory.load();
+    let Resources { allocated, rss, .. } = server.read_memory(unix_millis());
     let used = rss.max(server.stats.budget.used.load(Relaxed));
     Observation { limit, used, ..Observation::default() }.room()
         >= allocated.max(settings.maxmemory)

@@ -12,16 +12,13 @@ use self::group::Group;
 pub(in crate::server) use self::usage::Usage;
 use super::resources;
 use crate::config::Settings;
+use crate::server::ticks::{self, EACH_SECOND};
 use crate::state::Server;
-
-/// The limit is read again after this many ticks: one second.
-const TICKS_PER_READ: u32 = 10;
 
 /// The watcher of the cgroup memory limit.
 pub(in crate::server) struct MemoryLimit {
     groups: Vec<Group>,
     system: u64,
-    ticks: u32,
     /// The limit and `maxmemory` that were last checked for a warning.
     checked: Option<(Option<u64>, u64)>,
 }
@@ -43,13 +40,12 @@ impl MemoryLimit {
             tracing::warn!(file = %file.display(), "ignoring an invalid cgroup memory limit");
         }
         groups.iter_mut().for_each(Group::read_inherited_limit);
-        MemoryLimit { groups, system, ticks: 0, checked: None }
+        MemoryLimit { groups, system, checked: None }
     }
 
     /// Follows changes of the limit. The control loop calls this ten times a second.
     pub(in crate::server) fn tick(&mut self, server: &Server) {
-        self.ticks = self.ticks.wrapping_add(1);
-        if self.ticks.is_multiple_of(TICKS_PER_READ) {
+        if ticks::number().is_multiple_of(EACH_SECOND) {
             // The statistics can be slow to read, so they are read only after a change.
             let before = self.groups.clone();
             for group in &mut self.groups {

@@ -4,12 +4,11 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use super::policy::{Action, Policy, Sample};
-use super::probe;
 use crate::base::Millis;
 use crate::config::Settings;
+use crate::engine::unix_millis;
 use crate::keyspace::DefragPass;
 use crate::server::memory::resources;
-use crate::server::memory::resources::ResidentSize;
 use crate::state::Server;
 use crate::state::conditions::Condition;
 use crate::types::{Defrag, blocks};
@@ -66,6 +65,10 @@ pub(super) fn step_units(settings: &Settings) -> u64 {
     settings.active_defrag_max_scan_fields.min(STEP_UNITS_MAX)
 }
 
+fn is_loading(server: &Server) -> bool {
+    server.conditions.load().intersects(Condition::LOADING | Condition::ASYNC_LOADING)
+}
+
 impl Driver {
     pub(super) fn new() -> Driver {
         let now = Instant::now();
@@ -74,31 +77,32 @@ impl Driver {
         Driver { policy, running: None, sample, sample_expires: now, started: now }
     }
 
+    /// Whether the process's latest sample calls for a turn.
+    pub(super) fn has_work(&self, server: &Server) -> bool {
+        let now = Millis(self.started.elapsed().as_millis() as u64);
+        let sample = Sample::of(&server.memory.load());
+        let mut policy = self.policy.clone();
+        policy.next(now, &sample, &server.settings.load(), is_loading(server)) != Action::Wait
+    }
+
     /// Performs the policy's next action. `lane` is the caller's shard of the keyspace lock. A step
     /// does at most `units_max` units of work.
-    pub(super) fn turn(
-        &mut self,
-        server: &Server,
-        lane: usize,
-        resident: &ResidentSize,
-        units_max: u64,
-    ) -> Turn {
+    pub(super) fn turn(&mut self, server: &Server, lane: usize, units_max: u64) -> Turn {
         let instant = Instant::now();
         if instant >= self.sample_expires {
-            self.sample = Sample { resident: resident.read(), ..probe::sample_allocators() };
+            self.sample = Sample::of(&server.sample_memory(unix_millis()));
             // The lifetime is capped, in case the thread was preempted while sampling.
             let lifetime = instant.elapsed() * SAMPLE_SHARE;
             self.sample_expires = instant + lifetime.clamp(SAMPLE_AGE_MIN, SAMPLE_AGE_MAX);
         }
         let now = Millis((instant - self.started).as_millis() as u64);
         let settings = server.settings.load();
-        let is_loading =
-            server.conditions.load().intersects(Condition::LOADING | Condition::ASYNC_LOADING);
-        match self.policy.next(now, &self.sample, &settings, is_loading) {
+        match self.policy.next(now, &self.sample, &settings, is_loading(server)) {
             Action::Wait => Turn::Idle,
             Action::Purge => {
                 resources::purge();
-                self.sample = Sample { resident: resident.read(), dirty: 0, ..self.sample };
+                self.sample =
+                    Sample { dirty: 0, ..Sample::of(&server.sample_memory(unix_millis())) };
                 // Keep this sample briefly, so that a purge without effect is not repeated at once.
                 self.sample_expires = Instant::now() + SAMPLE_AGE_MIN;
                 Turn::Purged

@@ -10,12 +10,11 @@
 mod driver;
 mod pace;
 mod policy;
-mod probe;
 
 use std::io;
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
-use std::sync::{Arc, OnceLock};
-use std::thread::{self, JoinHandle, Thread};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use driver::{Driver, Turn};
@@ -25,23 +24,19 @@ use policy::Watermarks;
 
 use super::resources::{ResidentSize, ThreadCache};
 use crate::state::defrag::DefragHelper;
-use crate::state::{Lane, Server};
+use crate::state::{Lane, Server, Wakeup};
 use crate::types::blocks;
 
-/// The interval between samples while no pass runs.
-const IDLE_INTERVAL: Duration = Duration::from_millis(100);
 /// The interval between attempts while a pass waits for a slot reservation to end.
 const BLOCKED_INTERVAL: Duration = Duration::from_millis(1);
-/// The most that all workers together allocate before they charge it to the allowance.
-const UNCHARGED_MAX: u64 = 1 << 20;
-/// The most that one writer allocates before it charges the allowance: one slab.
-const UNCHARGED_PER_WRITER_MAX: u64 = 64 << 10;
 /// The most allocated bytes for which a writer helps at one time.
 const CHARGE_MAX: u64 = 4 << 20;
 /// The smallest allowance, which also applies when there is nothing to reclaim.
 const ALLOWANCE_MIN: u64 = 512 << 10;
 /// The largest allowance, so that writers soon notice a lower `maxmemory`.
 const ALLOWANCE_MAX: u64 = 8 << 20;
+/// A writer wakes the thread if resident memory has grown by this much since the latest check.
+const GROWTH_MIN: u64 = 128 << 10;
 /// How long a writer waits for its turn: long enough for a queue of a hundred writers. There is a
 /// limit because the thread that has the driver may itself be waiting for a slow command.
 const TURN_TIMEOUT: Duration = Duration::from_millis(250);
@@ -52,9 +47,9 @@ struct Shared {
     driver: Mutex<Driver>,
     resident: ResidentSize,
     allowance: AtomicI64,
-    /// A writer charges its allocations to the allowance in amounts of at least this.
-    charge_min: u64,
-    thread: OnceLock<Thread>,
+    /// The resident size at the latest check of a writer.
+    checked: AtomicU64,
+    wakeup: Wakeup,
     is_stopped: AtomicBool,
 }
 
@@ -74,24 +69,30 @@ impl DefragThread {
             driver: Mutex::new(Driver::new()),
             resident: ResidentSize::open(),
             allowance: AtomicI64::new(0),
-            charge_min: (UNCHARGED_MAX / server.identity.worker_threads.max(1) as u64)
-                .min(UNCHARGED_PER_WRITER_MAX),
-            thread: OnceLock::new(),
+            checked: AtomicU64::new(0),
+            wakeup: Wakeup::new(),
             is_stopped: AtomicBool::new(false),
         });
         let own = Arc::clone(&shared);
         let own_server = Arc::clone(server);
         let thread =
             thread::Builder::new().name("defrag".to_owned()).spawn(move || own.run(&own_server))?;
-        shared.thread.get_or_init(|| thread.thread().clone());
         server.defrag.helper.get_or_init(|| Arc::<Shared>::clone(&shared));
         Ok(DefragThread { shared, thread })
+    }
+
+    /// Wakes the thread if the latest sample gives it work. The control loop calls this on each
+    /// tick.
+    pub(in crate::server) fn wake_if_due(&self, server: &Server) {
+        if self.shared.driver.try_lock().is_some_and(|it| it.has_work(server)) {
+            self.shared.wakeup.notify();
+        }
     }
 
     /// Ends the thread.
     pub(in crate::server) fn stop(self) {
         self.shared.is_stopped.store(true, Ordering::Release);
-        self.thread.thread().unpark();
+        self.shared.wakeup.notify();
         drop(self.thread.join());
     }
 }
@@ -102,14 +103,10 @@ impl Shared {
         let mut pace = Pace::default();
         while !self.is_stopped.load(Ordering::Acquire) {
             let mut driver = self.driver.lock();
-            let turn =
-                driver.turn(server, server.lane(Lane::Defrag), &self.resident, pace.step_units());
+            let turn = driver.turn(server, server.lane(Lane::Defrag), pace.step_units());
             MutexGuard::unlock_fair(driver);
             match turn {
-                Turn::Idle => {
-                    thread_cache.tick();
-                    thread::park_timeout(IDLE_INTERVAL);
-                }
+                Turn::Idle => self.sleep(&mut thread_cache),
                 Turn::Blocked => thread::sleep(BLOCKED_INTERVAL),
                 Turn::Purged | Turn::Started => {}
                 Turn::Stepped { took, effort } => {
@@ -128,20 +125,29 @@ impl Shared {
         }
     }
 
+    fn sleep(&self, thread_cache: &mut ThreadCache) {
+        while !self.wakeup.wait(thread_cache.tick()) {}
+    }
+
     /// Runs on a writer that has used up the allowance by allocating `allocated` bytes. Returns the
     /// next allowance.
     #[cold]
     fn check_resident(&self, server: &Server, lane: usize, allocated: u64) -> u64 {
         let settings = server.settings.load();
         let marks = Watermarks::of(settings.maxmemory);
-        let resident = self.resident.read();
+        // Writers do not pay for memory that is exempt, such as the log for a lagging replica.
+        let exempt = server.memory.load().not_counted;
+        let read_resident = || self.resident.anonymous().saturating_sub(exempt);
+        let resident = read_resident();
         if resident <= marks.low {
             return (marks.low - resident).clamp(ALLOWANCE_MIN, ALLOWANCE_MAX);
         }
-        self.thread.get().inspect(|thread| thread.unpark());
-        // Writers do not pay for memory that is exempt, such as the log for a lagging replica.
-        let exempt = server.memory.load().not_counted;
-        let debt = marks.debt(resident.saturating_sub(exempt), allocated.min(CHARGE_MAX));
+        // A full cache allocates all the time without growing. The control loop's samples suffice
+        // for that.
+        if resident >= self.checked.swap(resident, Ordering::Relaxed) + GROWTH_MIN {
+            self.wakeup.notify();
+        }
+        let debt = marks.debt(resident, allocated.min(CHARGE_MAX));
         if debt == 0 {
             return ALLOWANCE_MIN;
         }
@@ -150,9 +156,12 @@ impl Shared {
         blocks::flush_thread_cache();
         for _ in 0..debt.div_ceil(driver::step_units(&settings)) {
             let Some(mut driver) = self.driver.try_lock_for(TURN_TIMEOUT) else { break };
-            match driver.turn(server, lane, &self.resident, u64::MAX) {
+            match driver.turn(server, lane, u64::MAX) {
                 Turn::Idle | Turn::Blocked => return ALLOWANCE_MIN,
-                Turn::Purged if self.resident.read().saturating_sub(exempt) <= marks.high => break,
+                Turn::Started => self.wakeup.notify(),
+                Turn::Purged if read_resident() <= marks.high => {
+                    break;
+                }
                 _ => {}
             }
         }
@@ -161,14 +170,11 @@ impl Shared {
 }
 
 impl DefragHelper for Shared {
-    fn help(&self, server: &Server, lane: usize) {
-        let Some(allocated) = probe::take_allocated(self.charge_min) else { return };
+    fn help(&self, server: &Server, lane: usize, allocated: u64) {
         let charge = allocated.min(ALLOWANCE_MAX) as i64;
         if self.allowance.fetch_sub(charge, Ordering::Relaxed) <= charge {
             let allowance = self.check_resident(server, lane, allocated);
             self.allowance.store(allowance as i64, Ordering::Relaxed);
-            // Do not charge the allocations of defragmentation itself, which only moved data.
-            probe::take_allocated(0);
         }
     }
 }

@@ -3,6 +3,7 @@
 
 use crate::base::Millis;
 use crate::config::Settings;
+use crate::state::metrics::memory::Resources;
 
 const MIB: u64 = 1 << 20;
 /// The delay before fragmentation that a pass could not reclaim is tried again. It doubles with
@@ -15,13 +16,22 @@ const GAIN_MIN: u64 = 64 << 10;
 /// A sample of the process's memory, in bytes.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Sample {
+    /// Without the program's own pages and the exempt memory, which defragmentation cannot free.
     pub resident: u64,
     /// Allocated and in use.
     pub used: u64,
-    /// Free space in slabs that are partly used, which moves may reclaim.
+    /// The slabs that moves could free.
     pub fragmented: u64,
     /// Free pages that the allocator has not yet returned to the system.
     pub dirty: u64,
+}
+
+impl Sample {
+    pub(super) fn of(resources: &Resources) -> Sample {
+        let Resources { anonymous, not_counted, allocated, reclaimable, dirty, .. } = *resources;
+        let resident = anonymous.saturating_sub(not_counted);
+        Sample { resident, used: allocated, fragmented: reclaimable, dirty }
+    }
 }
 
 /// The levels of resident memory at which a node with `maxmemory` reacts.
@@ -41,7 +51,7 @@ impl Watermarks {
             0 => u64::MAX,
             _ => maxmemory.saturating_add(maxmemory / 100 * percent + fixed * MIB),
         };
-        Watermarks { low: at(5, 13), high: at(9, 13), bound: at(15, 19) }
+        Watermarks { low: at(5, 4), high: at(9, 4), bound: at(15, 5) }
     }
 
     /// The units of work that a writer owes for `allocated` bytes. A pass frees most slabs only as
@@ -81,7 +91,7 @@ struct Pass {
 }
 
 /// The policy's state.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Policy {
     pass: Option<Pass>,
     /// The fragmented bytes that the latest futile pass left. They start no pass before `retry_at`.

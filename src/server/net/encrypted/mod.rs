@@ -22,7 +22,7 @@ use tokio::net::TcpStream;
 
 use self::hello::Replayed;
 use self::session::{Session, Transport};
-use super::stream::send_now;
+use super::stream::{receive_now, send_now};
 use super::tls::ServerConfigs;
 
 /// A socket whose TLS handshake is complete. Dropping it sends `close_notify`, if that is possible
@@ -137,6 +137,14 @@ impl Encrypted<TcpStream> {
         session.read(&mut Polled(socket, cx), into)
     }
 
+    /// Like [`Encrypted::poll_read`], without the runtime.
+    pub(super) fn read_now(&mut self, into: &mut [u8]) -> Poll<io::Result<usize>> {
+        let (socket, session) = self.parts();
+        let mut into = ReadBuf::new(into);
+        ready!(session.read(&mut Immediate(SockRef::from(&*socket)), &mut into))?;
+        Poll::Ready(Ok(into.filled().len()))
+    }
+
     pub(super) fn poll_write(
         &mut self,
         cx: &mut Context<'_>,
@@ -247,12 +255,12 @@ impl Transport for Blocking<'_> {
     }
 }
 
-/// Any socket, for writes that neither block nor involve a runtime.
+/// Any socket, for calls that neither block nor involve a runtime.
 struct Immediate<'a>(SockRef<'a>);
 
 impl Transport for Immediate<'_> {
-    fn receive(&mut self, _: &mut [u8]) -> Poll<io::Result<usize>> {
-        Poll::Pending
+    fn receive(&mut self, into: &mut [u8]) -> Poll<io::Result<usize>> {
+        receive_now(&self.0, into)
     }
 
     fn send(&mut self, bytes: &[u8]) -> Poll<io::Result<usize>> {

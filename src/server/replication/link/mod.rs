@@ -1,5 +1,7 @@
 //! The replica's link to its primary: connection, handshake, sync, streaming and reconnection.
 
+mod batches;
+mod drain;
 mod full_sync;
 mod identity;
 mod primary_info;
@@ -8,11 +10,13 @@ mod shortage;
 mod stream;
 
 use std::convert::Infallible;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 
+use self::drain::Drain;
 pub(in crate::server) use self::identity::ClusterPrimary;
 use super::backoff::ResyncBackoff;
 use super::receive::{LinkError, Wire};
@@ -25,6 +29,7 @@ use crate::replication::handshake::{Action, Failure, HandshakeParams, Input, REP
 use crate::replication::role::{self, Failover, LinkStatus, Role};
 use crate::replication::shortage::OwnFiles;
 use crate::server::net::{Dialer, Source};
+use crate::server::ticks::Ticks;
 use crate::shard::MemberEvent;
 use crate::state::conditions::Condition;
 use crate::state::{Lane, Server};
@@ -34,8 +39,8 @@ const RETRY: Duration = Duration::from_secs(1);
 const RETRY_FAILOVER: Duration = Duration::from_millis(100);
 /// The minimum interval between log lines about identical failures.
 const LOG_REPEAT_INTERVAL: Millis = Millis(10_000);
-/// How often the replica sends REPLCONF ACK.
-const ACKNOWLEDGE_EVERY: Duration = Duration::from_secs(1);
+/// How often a handshake without input is checked for a timeout.
+const HANDSHAKE_TICK: Duration = Duration::from_secs(1);
 
 /// The outcome of a handshake: a partial resync or a full sync.
 enum SyncMode {
@@ -50,30 +55,44 @@ pub(super) struct PrimaryLink {
     rng: Rng,
     backoff: ResyncBackoff,
     dialer: Dialer,
+    /// The replication thread's ticks.
+    ticks: Arc<Ticks>,
+    drain: Rc<Drain>,
     /// `None` outside clusters, and until the cluster state machine has named the primary.
     pub(super) cluster_primary: Option<ClusterPrimary>,
 }
 
 impl PrimaryLink {
-    pub(super) fn new(server: Arc<Server>) -> PrimaryLink {
+    pub(super) fn new(server: Arc<Server>, ticks: Arc<Ticks>) -> PrimaryLink {
         let mut rng = Rng::from_entropy();
         let worker = Worker::new(server.lane(Lane::Replication), Arc::clone(&server), rng.fork());
         let backoff = ResyncBackoff::default();
         let dialer = Dialer::default();
-        PrimaryLink { worker, server, rng, backoff, dialer, cluster_primary: None }
+        let drain = Rc::default();
+        PrimaryLink { worker, server, rng, backoff, dialer, ticks, drain, cluster_primary: None }
     }
 
     pub(super) fn rng(&mut self) -> &mut Rng {
         &mut self.rng
     }
 
-    /// Keeps reconnecting to the primary. Returns once this node is no longer a replica.
+    /// The handle through which the next [`PrimaryLink::maintain`] can be drained.
+    pub(super) fn drain(&mut self) -> Rc<Drain> {
+        self.drain = Rc::default();
+        Rc::clone(&self.drain)
+    }
+
+    /// Keeps reconnecting to the primary. Returns once this node is no longer a replica, or the
+    /// stream was drained.
     pub(super) async fn maintain(&mut self) {
         let mut last_logged = (String::new(), Millis::ZERO);
         loop {
             let is_tls = self.server.settings.load().tls_replication;
             let Some((host, port)) = self.choose_address(is_tls) else { return };
             let Err(cut) = self.attempt(&host, port, is_tls).await;
+            if self.drain.is_wanted() {
+                return;
+            }
             let was_up = self.with_role(|role| role.is_linked());
             let reason = with_causes(&cut);
             let now = unix_millis();
@@ -238,7 +257,7 @@ impl PrimaryLink {
                 self.server.replication.origin.set(machine.primary_kind());
                 continue;
             }
-            match timeout(ACKNOWLEDGE_EVERY, wire.read()).await {
+            match timeout(HANDSHAKE_TICK, wire.read()).await {
                 Ok(read) => drop(read?),
                 Err(_) => machine.step(unix_millis(), Input::Tick, &mut actions),
             }

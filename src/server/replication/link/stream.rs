@@ -15,7 +15,8 @@ use std::task::{Context, Poll, Waker};
 use bytes::BytesMut;
 use tokio::io::AsyncReadExt;
 
-use super::{ACKNOWLEDGE_EVERY, PrimaryLink};
+use super::PrimaryLink;
+use super::batches::Batches;
 use crate::base::Millis;
 use crate::config::table::Fsync;
 use crate::engine::unix_millis;
@@ -26,6 +27,9 @@ use crate::resp::encode_command;
 use crate::server::memory::budget::StreamBudget;
 use crate::server::net::Stream;
 use crate::server::replication::receive::{LinkError, Wire};
+use crate::server::replication::role::lock_exclusively;
+use crate::server::ticks::{self, EACH_SECOND};
+use crate::state::conditions::Condition;
 use crate::state::replication::durability::Requirement;
 use crate::state::{Client, ClientShared, Mail, Server};
 
@@ -85,13 +89,18 @@ impl PrimaryLink {
             failure: None,
             is_drained: false,
         };
-        let mut ticks = tokio::time::interval(ACKNOWLEDGE_EVERY);
+        let _streaming = self.drain.enter();
+        let mut batches = Batches::new(&self.server).await;
+        let mut acknowledge_at = 0;
         let mut budget = StreamBudget::open();
         loop {
-            budget.check(&self.server).map_err(LinkError::StreamTooLarge)?;
+            let is_parallel =
+                state.catch_up.is_behind(self.worker.settings().replica_parallel_apply_lag);
+            budget.check(&self.server, is_parallel).map_err(LinkError::StreamTooLarge)?;
             let progress = self.run(&mut state, wire);
             let acknowledge = state.session.client.acknowledge.take();
             if let Some(offset) = acknowledge.filter(|_| !is_legacy) {
+                self.server.replication.reads.note();
                 listed.await_disk(offset);
                 self.acknowledge(&mut state, wire, offset).await?;
             }
@@ -102,10 +111,22 @@ impl PrimaryLink {
             if let Some(error) = state.failure.take_if(|_| is_applied) {
                 return Err(error);
             }
+            if progress == Progress::Waiting && self.drain.is_wanted() {
+                if self.server.conditions.load().intersects(Condition::FROZEN) {
+                    return Err(LinkError::Promoted); // the dataset must not change during a pause
+                }
+                // This ends the long scripts in the stream's way, as the promotion would.
+                drop(lock_exclusively(&self.server));
+            }
             let has_more = progress == Progress::Yielded;
             let is_full = progress == Progress::Waiting && state.session.fed() > STALLED_BYTES_MAX;
-            tokio::select! {
+            let may_read = !has_more && !is_full && !state.is_drained;
+            let read = tokio::select! {
                 biased;
+                () = self.drain.wanted(), if state.failure.is_none() => {
+                    state.fail(wire, LinkError::Promoted);
+                    continue;
+                }
                 mail = mail(&listed.client) => {
                     for one in mail {
                         match one {
@@ -118,8 +139,10 @@ impl PrimaryLink {
                             other => state.session.deliver(other),
                         }
                     }
+                    continue;
                 }
-                _ = ticks.tick() => {
+                () = self.ticks.sleep_until(acknowledge_at) => {
+                    acknowledge_at = (ticks::number() + 1).next_multiple_of(EACH_SECOND);
                     if state.has_timed_out(wire, is_full) && !has_more {
                         state.fail(wire, LinkError::Timeout);
                     }
@@ -128,16 +151,22 @@ impl PrimaryLink {
                     if !is_legacy {
                         self.acknowledge(&mut state, wire, self.server.log.end()).await?;
                     }
+                    batches.tick(&self.server, wire).map(|count| (count, true))
                 }
-                () = tokio::task::yield_now(), if has_more => {}
-                read = read_noting_wait(wire), if !has_more && !is_full && !state.is_drained => {
-                    match read {
-                        Ok(read) => self.on_received(&mut state, read, wire.buffer.len()),
-                        Err(error) => {
-                            state.fail(wire, error);
-                            state.is_drained = true;
-                        }
-                    }
+                () = tokio::task::yield_now(), if has_more => continue,
+                () = batches.ended(&self.server), if may_read => {
+                    batches.read(&self.server, wire).map(|count| (count, true))
+                }
+                read = read_noting_wait(wire), if may_read => {
+                    read.and_then(|read| batches.on_read(&self.server, wire).map(|()| read))
+                }
+            };
+            match read {
+                Ok((0, _)) => {}
+                Ok(read) => self.on_received(&mut state, read, wire.buffer.len()),
+                Err(error) => {
+                    state.fail(wire, error);
+                    state.is_drained = true;
                 }
             }
         }

@@ -4,19 +4,19 @@ use std::future::poll_fn;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use super::{End, ReplicaSender};
 use crate::base::Millis;
 use crate::engine::unix_millis;
 use crate::replication::LogReader;
-use crate::replication::flow_control::{Observation, Policy};
+use crate::replication::flow_control::{FlowState, Observation, Policy};
 use crate::replication::lag_meter::LagMeter;
 use crate::replication::sync::SyncRequest;
+use crate::server::ticks::{self, EACH_SECOND, EACH_TICK, TICK};
 
-/// The interval between steps while writers wait, and otherwise.
+/// The interval between steps while writers wait.
 const BUSY_TICK: Duration = Duration::from_millis(1);
-const IDLE_TICK: Duration = Duration::from_millis(100);
 
 impl ReplicaSender<'_> {
     /// Keeps updating the replica's reported lag and its permit, which limits the log's growth.
@@ -31,13 +31,29 @@ impl ReplicaSender<'_> {
                 self.meter.borrow_mut().acknowledge(now, self.sent().unwrap_or(0));
             }
             self.report_lag(now);
-            sleep(BUSY_TICK).await;
             let has_waiters = |cx: &mut Context<'_>| match writers.poll_waiting(id, cx.waker()) {
                 true => Poll::Ready(()),
                 false => Poll::Pending,
             };
-            timeout(IDLE_TICK, poll_fn(has_waiters)).await.ok();
+            tokio::select! {
+                biased;
+                () = poll_fn(has_waiters) => sleep(BUSY_TICK).await,
+                () = self.ticks.sleep(self.period(now)) => {}
+            }
         }
+    }
+
+    /// The ticks until the next step. A replica that keeps up needs few, because the sender also
+    /// steps for each chunk that it has sent.
+    fn period(&self, now: Millis) -> u64 {
+        let keeps_up = self.output.get().is_some()
+            && self.behind() == 0
+            && self.meter.borrow().lag(now).time.to_duration() < TICK
+            && matches!(self.pacer.borrow().state(), FlowState::Off | FlowState::Idle);
+        // The pacer must see that the replica has caught up well within the timeout.
+        let timeout = self.server.settings.load().repl_flow_control_timeout;
+        let period_max = ticks::period_of(timeout.to_duration() / 4);
+        if keeps_up { EACH_SECOND.min(period_max) } else { EACH_TICK }
     }
 
     /// Starts to track the replica at the offset of `reader`.
@@ -81,6 +97,8 @@ impl ReplicaSender<'_> {
         if self.sent().is_some() {
             meter.record(now, self.server.log.end());
             meter.acknowledge(now, offset);
+            drop(meter);
+            self.report_lag(now);
         }
     }
 

@@ -16,6 +16,7 @@ use crate::replication::transfer::Framing;
 use crate::server::net::SharedStream;
 use crate::server::replication::full_sync::{Event, Waiting};
 use crate::server::replication::sending::send;
+use crate::server::ticks::EACH_TICK;
 
 const BGSAVE_FAILED: &[u8] = b"-ERR BGSAVE failed, replication can't continue\r\n";
 
@@ -31,6 +32,7 @@ impl ReplicaSender<'_> {
         self.enter(Phase::WaitStart);
         let (waiting, mut events) = Waiting::new(&self.announced, unix_millis());
         self.replicator.full_syncs.enroll(waiting);
+        self.replicator.ticks.request(EACH_TICK);
         let started = self.next_event(write, &mut events, true).await?;
         let Some(Event::Begin { line, reader, generation, mark }) = started else {
             self.write(write, BGSAVE_FAILED).await?;

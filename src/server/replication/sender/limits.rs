@@ -2,17 +2,18 @@
 
 use std::sync::atomic::Ordering;
 
-use super::{End, ReplicaSender, TICK};
+use super::{End, ReplicaSender};
 use crate::base::Millis;
 use crate::engine::unix_millis;
 use crate::replication::lag_limits::Limits;
 use crate::replication::role::DisconnectedReplica;
+use crate::server::ticks::EACH_SECOND;
 
 impl ReplicaSender<'_> {
     /// Returns when the replica has timed out or lags too far behind.
     pub(super) async fn watch_limits(&self) -> End {
         loop {
-            tokio::time::sleep(TICK).await;
+            self.ticks.sleep(EACH_SECOND).await;
             let now = unix_millis();
             let behind = self.behind();
             let limits = self.limits();

@@ -14,6 +14,7 @@ use crate::replication::old_replicas::ReplicaName;
 use crate::replication::sync::{Phase, Replica, SyncRequest};
 use crate::resp::RawRequest;
 use crate::server::net::SharedStream;
+use crate::server::ticks::EACH_TICK;
 use crate::shard::MemberEvent;
 
 impl ReplicaSender<'_> {
@@ -98,6 +99,7 @@ impl ReplicaSender<'_> {
             flow: FlowState::Off,
         };
         self.server.replication.lock().add_replica(self.client.id, replica);
+        self.replicator.ticks.request(EACH_TICK);
         let name = self
             .announced
             .node

@@ -40,11 +40,12 @@ use crate::replication::lag_meter::LagMeter;
 use crate::replication::sync::{Decision, FullSyncReason, Phase, SyncRequest, decide};
 use crate::replication::{Announced, LogReader};
 use crate::server::net::{SharedStream, Stream};
+use crate::server::ticks::{EACH_TICK, Ticks};
 use crate::state::{ClientShared, Mail, Server};
 
 /// The number of bytes read at a time from the log or from a file.
 const CHUNK_BYTES: usize = 256 * 1024;
-/// The interval of keepalives to a replica that waits for a full sync, and of limit checks.
+/// The interval of keepalives to a replica that waits for a full sync.
 const TICK: Duration = Duration::from_secs(1);
 
 /// The reason why a replica was disconnected.
@@ -80,6 +81,8 @@ enum End {
 struct ReplicaSender<'a> {
     server: &'a Server,
     replicator: &'a Replicator,
+    /// The ticks of this sender's worker.
+    ticks: &'a Ticks,
     client: Arc<ClientShared>,
     /// The ACL user as which the replica authenticated.
     user: Option<Arc<User>>,
@@ -115,12 +118,14 @@ pub(in crate::server) async fn serve_replica(
     mut session: Session,
     server: &Server,
     replicator: &Replicator,
+    ticks: &Ticks,
 ) {
     let Some(ask) = session.client.sync.take() else { return };
     let client = Arc::clone(&session.client.shared);
     let sender = ReplicaSender {
         server,
         replicator,
+        ticks,
         client: Arc::clone(&client),
         user: session.client.user.clone(),
         announced: *session.client.announced.clone(),
@@ -157,6 +162,7 @@ pub(in crate::server) async fn serve_replica(
         sender.retain_for_reconnect();
     }
     sender.leave();
+    replicator.ticks.request(EACH_TICK);
 }
 
 impl ReplicaSender<'_> {
@@ -283,7 +289,8 @@ mod tests {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
             runtime.expect("a runtime").block_on(async {
                 let stream = Socket::Tcp(socket).attach().expect("attached");
-                serve_replica(stream, session, &server, thread.replicator()).await;
+                serve_replica(stream, session, &server, thread.replicator(), &Ticks::default())
+                    .await;
             });
             thread.stop();
             assert_eq!(observed.nodelay().expect("an option"), !disables);

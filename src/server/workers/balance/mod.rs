@@ -1,6 +1,6 @@
 //! Load balancing: moving busy connections to less loaded workers.
 //!
-//! Each worker publishes its load ten times a second and runs its own [`policy`]. Outside that
+//! Each worker publishes its load on its ticks, and runs its own [`policy`]. Outside that
 //! policy's rounds, a connection's turn costs one test of a flag.
 
 mod policy;
@@ -12,18 +12,24 @@ use std::time::{Duration, Instant};
 
 pub(in crate::server) use self::policy::Usage;
 use self::policy::{FULL, Load, Policy, Target};
-use crate::base::CachePadded;
+use crate::base::{CachePadded, Millis};
 use crate::config::table::MoveConnections;
+use crate::engine::unix_millis;
 use crate::server::workers::{Order, WorkerHandle};
 use crate::state::{Server, WorkerStats};
 
-/// A worker whose report is older than this is presumably in a long command, and gets no
+/// A worker whose latest tick is older than this is presumably in a long command, and gets no
 /// connections.
-const REPORT_VALID_MILLIS: u64 = 250;
+const TICK_AGE_MAX: Millis = Millis(250);
+/// With less load than this, a worker does not need every tick.
+const LOADED_MIN: Load = FULL / 5;
+/// With this load, requests may wait in their sockets although every turn is short.
+const SATURATED_MIN: Load = FULL / 5 * 3;
 /// How long a worker receives connections from only one other worker: a round, plus the time until
 /// its reported load reflects the moves.
 const RESERVED_MILLIS: u64 = 600;
-/// Missed ticks fire in a burst, so a tick within this time of the previous one is ignored.
+/// A late tick may be followed by the next at once, so a tick within this time of the previous one
+/// is ignored.
 const TICK_MIN: Duration = Duration::from_millis(50);
 
 static BOARD: OnceLock<Board> = OnceLock::new();
@@ -40,15 +46,15 @@ struct Board {
 struct Report {
     handle: OnceLock<WorkerHandle>,
     load: AtomicU32,
-    valid_until: AtomicU64,
     reserved_until: AtomicU64,
 }
 
 impl Board {
-    fn idlest(&self, asking: usize, now: u64) -> Option<Target> {
+    fn idlest(&self, server: &Server, asking: usize, now: u64) -> Option<Target> {
+        let ticked_min = unix_millis().since(TICK_AGE_MAX).0;
         let is_available = |(worker, report): &(usize, &CachePadded<Report>)| {
             *worker != asking
-                && now < report.valid_until.load(Ordering::Relaxed)
+                && server.stats.worker(*worker).ticked_at.load(Ordering::Relaxed) > ticked_min
                 && report.reserved_until.load(Ordering::Relaxed) <= now
         };
         let available = self.workers.iter().enumerate().filter(is_available);
@@ -100,8 +106,9 @@ impl Balancer {
         }
     }
 
-    /// Called ten times a second with the total time for which the worker has been busy.
-    pub(in crate::server) fn tick(&self, busy: Duration) {
+    /// Called on each tick with the total time for which the worker has been busy. Returns whether
+    /// the worker is so loaded that it needs the next tick.
+    pub(in crate::server) fn tick(&self, busy: Duration) -> bool {
         let mode = match self.board.workers.len() {
             1 => MoveConnections::No,
             _ => self.server.settings.load().move_connections,
@@ -110,17 +117,18 @@ impl Balancer {
         let (then, busy_then) = self.sample.get();
         let elapsed = now.saturating_duration_since(then);
         let policy = &mut *self.policy.borrow_mut();
+        let report = &self.board.workers[self.worker];
         if elapsed >= TICK_MIN {
             self.sample.set((now, busy));
             let share = busy.saturating_sub(busy_then).div_duration_f64(elapsed).min(1.0);
-            let report = &self.board.workers[self.worker];
             let load =
                 report.load.load(Ordering::Relaxed).midpoint((share * f64::from(FULL)) as Load);
             let millis = now.saturating_duration_since(self.board.started).as_millis() as u64;
             report.load.store(load, Ordering::Relaxed);
-            report.valid_until.store(millis + REPORT_VALID_MILLIS, Ordering::Relaxed);
             let is_wanted = mode == MoveConnections::Busy;
-            let idlest = || is_wanted.then(|| self.board.idlest(self.worker, millis)).flatten();
+            let idlest = || {
+                is_wanted.then(|| self.board.idlest(&self.server, self.worker, millis)).flatten()
+            };
             policy.tick(load, idlest, |worker| self.board.reserve(worker, millis));
         }
         self.is_forced.set(mode == MoveConnections::Always);
@@ -129,6 +137,11 @@ impl Balancer {
             MoveConnections::Busy => policy.is_in_round(),
             MoveConnections::Always => true,
         });
+        report.load.load(Ordering::Relaxed) >= LOADED_MIN || policy.is_in_round()
+    }
+
+    pub(in crate::server) fn is_saturated(&self) -> bool {
+        self.board.workers[self.worker].load.load(Ordering::Relaxed) >= SATURATED_MIN
     }
 
     #[inline]

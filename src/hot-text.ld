@@ -1,0 +1,100 @@
+/*
+ * A linker script that puts the functions of a lone request next to each other.
+ *
+ * At everyday load each request finds the processor's caches cold, and pays a TLB miss for every
+ * page of code that it touches. Scattered over the program, these functions cost 5 % more CPU time.
+ *
+ * Each pattern matches the end of a mangled name, in which a name follows its length. A pattern
+ * that matches nothing is harmless. To find further functions, run `perf report --no-demangle` on a
+ * profile of `scripts/bench --suite deployment`.
+ */
+SECTIONS {
+  .text.hot : {
+    /* The runtime */
+    *(
+      .text.*6Driver4turn* .text.*6Driver13park_internal* .text.*7Context4park*
+      .text.*7Context13park_internal* .text.*7Context8run_task* .text.*4Core9next_task*
+      .text.*Inject*3pop* .text.*Handle*8schedule* .text.*Handle*11wake_by_ref*
+      .text.*Handle*15process_at_time* .text.*5Wheel15next_expiration* .text.*3raw8schedule*
+      .text.*5tokio7runtime4task5waker* .text.*Harness*14drop_reference* .text.*11ScheduledIo4wake*
+      .text.*12Registration10poll_ready* .text.*TcpStream*9poll_read* .text.*TcpStream*10poll_write*
+      .text.*8Timespec3now* .text.*8Timespec12sub_timespec*
+      .text.*drop_in_place*..driver..Driver?GT* .text.*HybridStrategy*4load*
+    )
+    /* A connection */
+    *(
+      .text.*7workers8converse* .text.*10Connection4poll* .text.*10Connection3run*
+      .text.*10Connection9read_mail* .text.*10Connection13publish_sizes* .text.*Connection*4read1*
+      .text.*Connection*11count_input* .text.*Connection*5flush* .text.*Connection*6settle*
+      .text.*Connection*6review* .text.*Connection*7may_run* .text.*Connection*11may_collect*
+      .text.*Connection*13exempt_output* .text.*Connection*16has_backpressure*
+      .text.*Connection*16outgrows_account* .text.*Connection*20is_over_output_limit*
+      .text.*10connection6timing* .text.*6Budget10poll_write* .text.*8Endpoint9poll_read*
+      .text.*6Parser5parse* .text.*6Parser5spare* .text.*6Parser18announced_capacity*
+      .text.*5whole13whole_request* .text.*8Requests7holding* .text.*8Requests11forget_done*
+      .text.*7Encoder4bulk* .text.*7Encoder4line* .text.*7Encoder6length* .text.*7Encoder9give_back*
+      .text.*5Reply6encode* .text.*u64*itoa*3fmt*
+    )
+    /* A batch */
+    *(
+      .text.*Session*6run_on* .text.*Session*5parse* .text.*5Batch4plan* .text.*9admission8add_keys*
+      .text.*5batch3run1* .text.*5batch8run_once* .text.*7routing16is_simply_served*
+      .text.*14EvictionDriver9evict_for* .text.*Ctx*4call1* .text.*5stage5close*
+      .text.*7Journal8end_unit* .text.*13command_stats12record_batch*
+      .text.*drop_in_place*..Batch?GT* .text.*drop_in_place*..CmdError?GT*
+      .text.*drop_in_place*..Ctx?GT* .text.*drop_in_place*..Effects?GT*
+      .text.*drop_in_place*..Journal?GT* .text.*drop_in_place*..LockedSlots?GT*
+      .text.*drop_in_place*..Name?GT* .text.*drop_in_place*..Place?C*
+      .text.*drop_in_place*..Recorder?GT*
+    )
+    /* GET */
+    *(
+      .text.*11LockedSlots9take_keys* .text.*11LockedSlots6unlock* .text.*LockedSlots*4read1*
+      .text.*LockedSlots*6string* .text.*4read3get* .text.*5Usage11load_policy*
+      .text.*8Recorder4used* .text.*8Adaptive7observe* .text.*8Keyspace12note_changes*
+      .text.*5Table5bytes*
+    )
+    /* SET, and its way to the replicas */
+    *(
+      .text.*6string3set3set* .text.*LockedSlots*10set_string* .text.*LockedSlots*11add_quietly*
+      .text.*5Entry6string* .text.*5Block6string* .text.*6Bucket4push* .text.*8Keyspace5count*
+      .text.*6blocks4take* .text.*11ThreadCache5fetch* .text.*Batch*12bytes_wanted*
+      .text.*Server*13can_never_fit* .text.*9Allowance10is_used_up* .text.*7Journal8commands*
+      .text.*7Journal11add_request* .text.*7journal6encode* .text.*7journal8put_line*
+      .text.*3Log4wake* .text.*3Log6append* .text.*Log*4read1* .text.*OnlineReplicas*9on_change*
+      .text.*14OnlineReplicas5offer* .text.*13ReplicaOutput8read_log* .text.*6stream8send_now*
+      .text.*5bytes20promotable_even_drop* .text._rjem_malloc .text._rjem_sdallocx
+    )
+    /* Eviction */
+    *(
+      .text.*6Worker14refill_reserve* .text.*14EvictionDriver5evict* .text.*7Evictor11evict_batch*
+      .text.*5evict7sampler* .text.*5evict4pool* .text.*14OversizedSlots10check_next*
+      .text.*8Database11random_slot* .text.*5Cells4draw* .text.*5Cells8try_lock*
+      .text.*8EntryRef11total_bytes* .text.*5Table11locate_hash* .text.*5Table9remove_at*
+      .text.*5Block7destroy* .text.*6blocks4give* .text.*11ThreadCache4give*
+    )
+    /* A replica's batch */
+    *(
+      .text.*PrimaryLink*11on_received* .text.*4link7batches* .text.*5timer5Timer*
+      .text.*4Wire12read_arrived* .text.*3Log13append_stream* .text.*Server*20has_stream_listeners*
+      .text.*10Durability7publish* .text.*9admission7examine* .text.*8presence3del*
+      .text.*LockedSlots*6remove* .text.*12Registration9readiness* .text.*6thread10next_order*
+      .text.*8BytesMut8split_to* .text.*11PrimaryLink7attempt*
+    )
+    /* The control loop's tick */
+    *(
+      .text.*11ControlLoop4tick* .text.*Bus*14publish_report* .text.*Bus*11count_links*
+      .text.*Bus*7perform* .text.*Machine*6report* .text.*Machine*4cron*
+      .text.*Machine*10tick_slots* .text.*7Machine6finish* .text.*7Machine4step*
+      .text.*11SortedNodes4rank* .text.*5Tasks4tick* .text.*5ByLog6follow*
+      .text.*6Bridge11member_tick* .text.*8activity4plan* .text.*3Log16release_unneeded*
+      .text.*11ThreadCache4tick* .text.*4Debt7pay_all* .text.*4boot15prepare_control*
+    )
+    /* Generic functions, of which only a few instances are hot */
+    *(
+      .text.*IntoIter*10dying_next* .text.*8Iterator8try_fold* .text.*3raw4poll*
+      .text.*Pin*Future*4poll* .text.*__rust_begin_short_backtrace*
+    )
+  }
+}
+INSERT BEFORE .text;
