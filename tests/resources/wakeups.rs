@@ -5,7 +5,7 @@ use std::fs;
 use std::time::{Duration, Instant};
 
 use support::formation::{add_replica, wait_for_full_sync};
-use support::shards::{field, info_number};
+use support::shards::info_number;
 use support::{Kind, TestCluster, TestServer, eventually, expect_ok, free_port, until};
 
 const WINDOW: Duration = Duration::from_secs(3);
@@ -57,7 +57,7 @@ fn expect_idle(nodes: &[(&TestServer, &[(&str, u64)])]) {
 fn idle_server_wakes_only_its_control_loop() {
     let server = TestServer::start(&["--worker-threads", "4"]);
     let mut client = server.client();
-    client.check("SET key value EX 36000 => +OK\nEVAL return(1) 0 => :1");
+    client.check("SET key value EX 36000 => +OK\nEVAL return(1) 0 => (integer) 1");
     expect_idle(&[(&server, &[("control", 10)])]);
 }
 
@@ -96,7 +96,9 @@ fn idle_cache_wakes_rarely_as_a_primary_and_as_a_replica() {
     let value = "v".repeat(20_000);
     (0..600).for_each(|key| assert!(client.call(&["SET", &format!("{{c}}{key}"), &value]).is_ok()));
     assert!(info_number(primary, "evicted_keys") > 0);
-    eventually("the autopilot has no work", || field(replica, "autopilot_state") == "ok");
+    eventually("the autopilot has no work", || {
+        replica.client().run("INFO autopilot").text().contains("autopilot_state:ok")
+    });
     // The control loop also wakes for heartbeats. A worker reads the replica's acknowledgements.
     expect_idle(&[
         (primary, &[("control", 15), ("budget", 1), ("workers", 2)]),
