@@ -17,6 +17,8 @@ pub struct Announced {
     pub eof: bool,
     /// `capa psync2`: the replica accepts a new replication ID with `+CONTINUE`.
     pub psync2: bool,
+    /// `capa rdb-file`: the replica saves the snapshot to a file.
+    pub saves_file: bool,
     /// `rdb-only`: the replica wants the snapshot but no stream.
     pub rdb_only: bool,
     /// `rdb-filter-only`: the parts of the snapshot that the replica wants.

@@ -82,3 +82,19 @@ fn promoted_replica_has_applied_all_that_it_has_received() {
         promoter.check("=> +OK\nGET n => \"2500\"");
     });
 }
+
+#[test]
+fn replica_saves_its_last_batch_when_it_shuts_down() {
+    for _ in 0..5 {
+        let (primary, mut replica) = pair("1");
+        let mut stopper = replica.client();
+        stopper.check("PING => +PONG");
+        write(&primary, &replica, |_| ());
+        let last = primary.client().run("INCR n").int();
+        stopper.send(b"SHUTDOWN SAVE\r\n").expect("an open connection");
+        eventually("the replica exits", || replica.has_exited());
+        replica.kill();
+        replica.restart();
+        replica.client().check(&format!("GET n => \"{last}\""));
+    }
+}

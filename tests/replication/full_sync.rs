@@ -365,8 +365,8 @@ fn only_syncs_that_become_files_are_compressed() {
         request(&primary);
         number(&primary, "total_net_repl_output_bytes")
     };
-    let replicate = |primary: &TestServer| {
-        let replica = start(Redpoll, &[]);
+    let replicate = |primary: &TestServer, load| {
+        let replica = start(Redpoll, &["--repl-diskless-load", load]);
         replicate_from(&replica, primary.port());
         expect_equal(primary, &[&replica]);
     };
@@ -376,7 +376,8 @@ fn only_syncs_that_become_files_are_compressed() {
         client.send(b"SYNC\r\n").expect("an open connection");
         assert!(client.read_to_close().expect("a snapshot").starts_with(b"$EOF:"));
     };
-    assert!(sent_for("yes", &replicate) > BYTES);
-    assert!(sent_for("no", &replicate) < BYTES / 10);
+    assert!(sent_for("yes", &|it| replicate(it, "flushdb")) > BYTES);
+    assert!(sent_for("yes", &|it| replicate(it, "disabled")) < BYTES / 10);
+    assert!(sent_for("no", &|it| replicate(it, "flushdb")) < BYTES / 10);
     assert!(sent_for("yes", &back_up) < BYTES / 10);
 }

@@ -72,6 +72,7 @@ fn replconf(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
             b"capa" => {
                 announced.eof |= value.eq_ignore_ascii_case(b"eof");
                 announced.psync2 |= value.eq_ignore_ascii_case(b"psync2");
+                announced.saves_file |= value.eq_ignore_ascii_case(b"rdb-file");
                 announced.is_redpoll |= value.eq_ignore_ascii_case(b"redpoll");
             }
             b"redpoll-types" => announced.has_module_types = true,

@@ -33,8 +33,8 @@ macro_rules! persistence {
             /// Reject writes after a failed background save, so that the failure is noticed.
             stop_writes_on_bgsave_error: bool = true, YesNo, AtRuntime + SHARED;
 
-            /// Compress strings in snapshot files, backups and DUMP payloads. A diskless sync to a
-            /// replica is never compressed.
+            /// Compress strings in snapshot files, backups and DUMP payloads. A diskless sync is
+            /// compressed only for a redpoll replica that saves it to a file.
             rdbcompression: bool = true, YesNo, AtRuntime + SHARED;
 
             /// Write and verify a checksum over the whole snapshot.

@@ -35,6 +35,8 @@ pub struct HandshakeParams {
     pub cached_position: Option<(ReplId, u64)>,
     /// Send `PSYNC ... FAILOVER`, which asks the peer to become the primary.
     pub is_failover: bool,
+    /// The replica saves a snapshot to a file, so the primary should compress it.
+    pub saves_file: bool,
     /// This node's identity as a shard member.
     pub member: Option<Identity>,
     /// In a cluster, the node ID that the peer must have.
@@ -258,7 +260,12 @@ impl Handshake {
         if let Some(ip) = &self.params.ip {
             send(&[b"REPLCONF", b"ip-address", ip]);
         }
-        send(&[b"REPLCONF", b"capa", b"eof", b"capa", b"psync2", b"capa", b"redpoll"]);
+        let mut capabilities: Vec<&[u8]> =
+            vec![b"REPLCONF", b"capa", b"eof", b"capa", b"psync2", b"capa", b"redpoll"];
+        if self.params.saves_file {
+            capabilities.extend([&b"capa"[..], b"rdb-file"]);
+        }
+        send(&capabilities);
         send(&[b"REPLCONF", b"redpoll-types", b"json,bloom"]);
         send(&[b"REPLCONF", b"version", VALKEY_VERSION]);
         if let Some(node) = self.params.node {

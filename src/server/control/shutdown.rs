@@ -13,6 +13,7 @@ use crate::cluster::handover::Handover;
 use crate::commands::GETACK;
 use crate::config::kind::ShutdownOn;
 use crate::engine::unix_millis;
+use crate::replication::batching::BATCH_TIME;
 use crate::resp::Value;
 use crate::server::aof;
 use crate::server::bus::Bus;
@@ -140,8 +141,20 @@ impl ControlLoop {
         self.bus.as_ref().is_some_and(Bus::serves_slots)
     }
 
+    /// Whether this replica's final files could still lack a [batch](crate::replication::batching)
+    /// that it had received when the shutdown began.
+    fn awaits_batch(&self, now: Millis) -> bool {
+        let is_early = |it: &PendingShutdown| now.since(it.began).to_duration() < 2 * BATCH_TIME;
+        self.server.replication.is_replica()
+            && (self.saves() || self.server.settings.load().appendonly)
+            && self.ending.as_ref().is_some_and(is_early)
+    }
+
     /// Advances the handover, if there is one; false if the process is to end now.
     fn hand_over(&mut self, now: Millis) -> bool {
+        if self.awaits_batch(now) {
+            return true;
+        }
         let handover = self.ending.as_mut().and_then(|ending| ending.handover.as_mut());
         let running = self.bus.as_mut().zip(handover);
         let is_over = running.is_none_or(|(bus, handover)| bus.hand_over(handover, now));

@@ -44,15 +44,25 @@ pub(super) enum WhileLoading {
 /// Whether a full sync with replication ID `id` is loaded without a file, and if so, what clients
 /// are served meanwhile.
 pub(super) fn is_wanted(server: &Server, id: Option<ReplId>) -> Option<WhileLoading> {
+    let choice = choose(server, id);
+    if choice.is_none() && server.settings.load().repl_diskless_load == DisklessLoad::SwapDb {
+        tracing::warn!("memory budget: loading through a file, as two datasets do not fit");
+    }
+    choice
+}
+
+/// Whether a full sync that began now would be saved to a file.
+pub(super) fn needs_file(server: &Server) -> bool {
+    choose(server, None).is_none()
+}
+
+fn choose(server: &Server, id: Option<ReplId>) -> Option<WhileLoading> {
     let mode = server.settings.load().repl_diskless_load;
     let is_own = id.is_some_and(|id| server.replication.lock().identity.id == id);
     let has_failed = server.replication.lock().upstream.iter().any(|it| it.shortage.is_some());
     let fits_twice = || !has_failed && has_room_for_second_dataset(server);
     match mode {
-        DisklessLoad::SwapDb if !is_empty(server) && !fits_twice() => {
-            tracing::warn!("memory budget: loading through a file, as two datasets do not fit");
-            None
-        }
+        DisklessLoad::SwapDb if !is_empty(server) && !fits_twice() => None,
         DisklessLoad::SwapDb if is_own => Some(WhileLoading::Data),
         DisklessLoad::SwapDb => Some(WhileLoading::Nothing),
         DisklessLoad::Disabled => None,

@@ -60,8 +60,8 @@ pub(super) struct Waiting {
     since: Millis,
     /// The replica accepts a diskless transfer, which ends with an EOF marker.
     eof: bool,
-    /// The client wants only the snapshot, as a backup does.
-    rdb_only: bool,
+    /// The receiver keeps the snapshot as a file, as a backup does.
+    saves_file: bool,
     form: Form,
     events: Sender<Event>,
 }
@@ -89,10 +89,8 @@ impl Waiting {
         let is_short = is_valkey && announced.version >= (9, 1);
         let back_lengths = if is_short { BackLengths::Short } else { BackLengths::Long };
         let form = Form { filter: announced.filter, target: Target { dialect, back_lengths } };
-        (
-            Waiting { since: now, eof: announced.eof, rdb_only: announced.rdb_only, form, events },
-            receiver,
-        )
+        let saves_file = announced.saves_file || announced.rdb_only;
+        (Waiting { since: now, eof: announced.eof, saves_file, form, events }, receiver)
     }
 }
 
@@ -171,7 +169,7 @@ impl FullSyncs {
         let mut rng = Rng::from_entropy();
         let mark = diskless.then(|| random_mark(&mut rng));
         // Compression takes several times as long as the rest of a sync, so only files get it.
-        let may_compress = !diskless || waiting.iter().any(|one| one.rdb_only);
+        let may_compress = !diskless || waiting.iter().any(|one| one.saves_file);
         let events: Vec<Sender<Event>> = waiting.into_iter().map(|one| one.events).collect();
         let replicas = events.len();
         let flushes = self.server.persistence.flushes.load(Ordering::Relaxed);

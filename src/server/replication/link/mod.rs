@@ -18,6 +18,7 @@ use tokio::time::{sleep, timeout};
 
 use self::drain::Drain;
 pub(in crate::server) use self::identity::ClusterPrimary;
+use super::async_load;
 use super::backoff::ResyncBackoff;
 use super::receive::{LinkError, Wire};
 use super::role::change;
@@ -269,6 +270,7 @@ impl PrimaryLink {
         let end = self.server.log.end();
         let announced = settings.replica_announce_port;
         let member = self.member(settings.min_replicas_to_ack > 0);
+        let saves_file = async_load::needs_file(&self.server);
         self.with_role(|role| HandshakeParams {
             // A primary in a manual failover does not identify as a member: its target is not the
             // leader yet.
@@ -278,6 +280,7 @@ impl PrimaryLink {
             ip: settings.replica_announce_ip.clone().filter(|ip| !ip.is_empty()),
             cached_position: role.can_partial_resync.then_some((role.identity.id, end)),
             is_failover: role.failover == Failover::InProgress,
+            saves_file,
             primary: self.cluster_primary.as_ref().map(|primary| primary.expected.node),
             node: self.server.cluster.as_ref().map(|view| view.load().my_id()),
             timeout: Millis::from_secs(u64::from(settings.repl_timeout)),
