@@ -59,7 +59,7 @@ impl ReplicationThread {
                 copies,
                 failover: None,
                 ticks,
-                ping_at: 0,
+                pinged: Millis::ZERO,
             };
             LocalSet::new().block_on(&runtime, owner.run(receiver));
         })?;
@@ -84,8 +84,8 @@ struct ReplicationLoop {
     copies: Arc<FullSyncs>,
     failover: Option<CoordinatedFailover>,
     ticks: Arc<Ticks>,
-    /// The number of the tick at which the next PING is due.
-    ping_at: u64,
+    /// When the latest PING was sent.
+    pinged: Millis,
 }
 
 impl ReplicationLoop {
@@ -233,7 +233,7 @@ impl ReplicationLoop {
         }
         self.server.refresh_role(now);
         forget_disconnected(&self.server, now);
-        self.ping();
+        self.ping(now);
         self.forget_backlog(now);
         if self.failover.is_some() || self.copies.has_waiting() {
             self.ticks.request(EACH_TICK);
@@ -253,23 +253,19 @@ impl ReplicationLoop {
     }
 
     /// Sends the periodic PING to the replicas.
-    fn ping(&mut self) {
+    fn ping(&mut self, now: Millis) {
         let server = &self.server;
-        let now = ticks::number();
-        let next_second = (now + 1).next_multiple_of(EACH_SECOND);
         if server.replication.lock().replicas.is_empty() {
-            self.ping_at = 0;
             return;
         }
-        let period = u64::from(server.settings.load().repl_ping_replica_period) * EACH_SECOND;
+        let period = Millis::from_secs(u64::from(server.settings.load().repl_ping_replica_period));
         let is_paused = server.conditions.load().intersects(Condition::WRITES_WAIT);
-        if self.ping_at == 0 || self.ping_at > now + period {
-            self.ping_at = next_second;
-        } else if now >= self.ping_at && !is_paused {
-            self.ping_at = now - now % EACH_SECOND + period;
+        if !is_paused && now.since(self.pinged) >= period {
+            self.pinged = now;
             server.log.append_if_active(PING);
         }
-        self.ticks.request_at(self.ping_at.max(next_second));
+        let left = ticks::period_of(period.since(now.since(self.pinged)).to_duration());
+        self.ticks.request_at(ticks::number().saturating_add(left.max(1)));
     }
 
     /// Frees the backlog after `repl-backlog-ttl` without replicas.
