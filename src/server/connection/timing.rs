@@ -32,8 +32,10 @@ pub(in crate::server) struct Sampler {
     skipped: Cell<u32>,
     /// The number of the worker's latest tick.
     ticked_at: Cell<u64>,
-    /// The worker is saturated, or has had a long turn since its latest tick.
-    may_lag: Cell<bool>,
+    is_saturated: Cell<bool>,
+    /// Until the tick with this number, requests may have waited for a long turn. The worker's own
+    /// tick cannot end that state, because it may run before those requests are read.
+    lags_until: Cell<u64>,
 }
 
 impl Sampler {
@@ -43,11 +45,15 @@ impl Sampler {
         let before = self.ticked_at.replace(now);
         let elapsed = if before == 0 { EACH_SECOND } else { (now - before).min(EACH_SECOND) };
         self.exact_left.update(|left| (left + EXACT_PER_TICK * elapsed as u32).min(EXACT_MAX));
-        self.may_lag.set(is_saturated);
+        self.is_saturated.set(is_saturated);
     }
 
     pub(super) fn note_long_turn(&self) {
-        self.may_lag.set(true);
+        self.lags_until.set(ticks::number() + 2);
+    }
+
+    fn may_lag(&self) -> bool {
+        self.is_saturated.get() || ticks::number() < self.lags_until.get()
     }
 
     /// The number of reads that the next one stands for, if it is to be timed.
@@ -88,7 +94,7 @@ impl Connection {
         // Time only an idle connection. On a busy one, the next write answers an earlier request.
         let is_idle = self.progress == Progress::NeedsInput && self.backlog.is_none();
         if is_wanted && is_idle && self.timing.is_none() {
-            let may_lag = self.context.sampler.may_lag.get() || self.context.ticks().is_pending();
+            let may_lag = self.context.sampler.may_lag() || self.context.ticks().is_pending();
             let queued = may_lag.then(|| self.endpoint.time_since_input()).flatten();
             let queued = queued.filter(|&it| it > KERNEL_TICK_MAX);
             let now = Instant::now();
