@@ -8,7 +8,9 @@ use support::formation::{add_replica, wait_for_full_sync};
 use support::shards::info_number;
 use support::{Kind, TestCluster, TestServer, eventually, expect_ok, free_port, until};
 
-const WINDOW: Duration = Duration::from_secs(3);
+/// The period of the autopilot's polls and of the replication PING. What a shorter window counts
+/// would depend on their phases.
+const WINDOW: Duration = Duration::from_secs(10);
 
 /// How often the threads with each name have gone to sleep. The workers count as one.
 pub fn sleeps(server: &TestServer) -> BTreeMap<String, u64> {
@@ -29,7 +31,7 @@ pub fn sleeps(server: &TestServer) -> BTreeMap<String, u64> {
 }
 
 /// Waits for a window in which no thread wakes more often than it may, given in wake-ups per
-/// second. Other threads must not wake at all. The work that follows a start ends sooner or later,
+/// window. Other threads must not wake at all. The work that follows a start ends sooner or later,
 /// but a polling loop never passes.
 fn expect_idle(nodes: &[(&TestServer, &[(&str, u64)])]) {
     eventually("the threads sleep", || {
@@ -43,7 +45,7 @@ fn expect_idle(nodes: &[(&TestServer, &[(&str, u64)])]) {
             for (thread, count) in &after[index] {
                 let count = count.saturating_sub(*before[index].get(thread).unwrap_or(&0));
                 let rate = rates.iter().find(|(name, _)| name == thread).map_or(0, |it| it.1);
-                if count > (rate as f64 * seconds).ceil() as u64 {
+                if count > (rate as f64 * seconds / WINDOW.as_secs_f64()).ceil() as u64 {
                     eprintln!("node {index}: {thread} has woken {count} times in {seconds:.1} s");
                     is_idle = false;
                 }
@@ -58,7 +60,7 @@ fn idle_server_wakes_only_its_control_loop() {
     let server = TestServer::start(&["--worker-threads", "4"]);
     let mut client = server.client();
     client.check("SET key value EX 36000 => +OK\nEVAL return(1) 0 => (integer) 1");
-    expect_idle(&[(&server, &[("control", 10)])]);
+    expect_idle(&[(&server, &[("control", 100)])]);
 }
 
 #[test]
@@ -90,7 +92,7 @@ fn idle_cache_wakes_rarely_as_a_primary_and_as_a_replica() {
     let nodes = || cluster.nodes.iter().chain(&replicas);
     let seeds = Vec::from_iter(nodes().map(|node| node.address().to_string())).join(",");
     nodes().for_each(|node| expect_ok(node, &format!("CONFIG SET autopilot-seeds {seeds}")));
-    // The tag `c` belongs to the second shard. All autopilots poll the first.
+    // The tag `c` belongs to the second shard.
     let (primary, replica) = (&cluster.nodes[1], &replicas[1]);
     let mut client = primary.client();
     let value = "v".repeat(20_000);
@@ -100,8 +102,10 @@ fn idle_cache_wakes_rarely_as_a_primary_and_as_a_replica() {
         replica.client().run("INFO autopilot").text().contains("autopilot_state:ok")
     });
     // The control loop also wakes for heartbeats. A worker reads the replica's acknowledgements.
+    // Each poll of an autopilot wakes a worker, which later returns its cached memory.
+    let common = [("control", 150), ("budget", 10), ("autopilot", 8), ("jemalloc_bg_thd", 8)];
     expect_idle(&[
-        (primary, &[("control", 15), ("budget", 1), ("workers", 2)]),
-        (replica, &[("control", 15), ("budget", 1), ("replication", 1)]),
+        (primary, &[&common[..], &[("workers", 40), ("replication", 2)]].concat()),
+        (replica, &[&common[..], &[("workers", 16), ("replication", 12)]].concat()),
     ]);
 }
