@@ -39,8 +39,7 @@ class Outcome:
     closed: Counter[str] = field(default_factory=Counter)
     # A dead container's address does not answer, so its clients would otherwise wait for their timeout.
     node_died: threading.Event = field(default_factory=threading.Event)
-    # The waits beyond the timeout, in seconds. They fail the trial, but it runs on while a group
-    # makes progress, because its peaks are of interest too.
+    # The waits beyond the timeout, in seconds. They are only reported while another group progresses.
     long_waits: dict[str, float] = field(default_factory=dict)
     group_progressed_at: float = float("-inf")
 

@@ -13,6 +13,8 @@ from chartlib.tools import eventually, run
 from containerlib.clients import Connection, Endpoint, Outcome
 
 LIMIT = "256m"
+# Emulated clients and nodes are slow, so the memory account's deadlines are longer there.
+DEADLINE_SCALE = 10 if Path("/shared/emulated").exists() else 1
 # Only keys with a TTL are evicted, so the keys that the trials read stay, and all replies are known.
 SETTINGS = f"""
     --worker-threads 2 --maxmemory 75% --maxmemory-policy volatile-adaptive --gateway-port {GATEWAY_PORT}
@@ -56,7 +58,7 @@ class Node:
         self.name = name
         self.container = run(
             "docker", "run", "--detach", "--label", image, "--ulimit", "nofile=20000",
-            "--memory", LIMIT, "--memory-swap", LIMIT,
+            "--memory", LIMIT, "--memory-swap", LIMIT, "--env", f"REDPOLL_DEADLINE_SCALE={DEADLINE_SCALE}",
             image, *SETTINGS, "--save", "", "--cluster-secret", secret,
         ).strip()
         pid, self.ip = self.inspect("{{.State.Pid}} {{.NetworkSettings.Networks.bridge.IPAddress}}").split()
@@ -80,8 +82,8 @@ class Node:
         run("docker", "wait", self.container)
         return self.inspect("exit status {{.State.ExitCode}}, OOMKilled={{.State.OOMKilled}}")
 
-    def last_log_lines(self) -> list[str]:
-        command = ["docker", "logs", "--tail", "8", self.container]
+    def log_lines(self) -> list[str]:
+        command = ["docker", "logs", self.container]
         return subprocess.check_output(command, stderr=subprocess.STDOUT, text=True).splitlines()
 
     def fill(self, tag: str) -> None:

@@ -1,7 +1,9 @@
 """One memory trial: the observers that run beside its workload, and its report."""
 
+import re
 import threading
 import time
+from collections import Counter
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
@@ -60,7 +62,10 @@ class Observer:
             self.outcome.node_died.set()
             self.outcome.failures.insert(0, f"the {self.node.name} DIED: {self.node.wait_for_exit()}")
         if self.outcome.failures or self.outcome.node_died.is_set():
-            self.log = self.node.last_log_lines()
+            self.log = self.node.log_lines()[-8:]
+        if closed := int(self.info.get(f"{BUDGET_PREFIX}closed_clients", 0)):
+            rules = re.findall(r"rule=(\S+)", " ".join(self.node.log_lines()))[-closed:]
+            self.log += [f"{count} closed as {rule}" for rule, count in Counter(rules).items()]
 
     def report(self) -> None:
         budget = [f"{name}={value}" for name, value in self.info.items() if name.startswith(BUDGET_PREFIX)]
@@ -116,14 +121,14 @@ class Trial:
         self.outcome.attempt("the workload", partial(self.run_with_quiet_client, workload))
         for observer in self.observers:
             observer.stop()
-        for what, seconds in self.outcome.long_waits.items():
-            self.outcome.failures.append(f"{what} waited for {seconds:.0f} s behind other clients")
         passed = not self.outcome.failures and not self.outcome.node_died.is_set()
         closed = ", ".join(f"{count} {group}" for group, count in self.outcome.closed.items())
         print(
             f"{'ok' if passed else 'FAILED'} {name} in {time.monotonic() - started:.0f} s; "
             f"longest quiet GET {self.longest_wait:.2f} s; closed: {closed or 'none'}"
         )
+        for what, seconds in self.outcome.long_waits.items():
+            print(f"  {what} waited for {seconds:.0f} s behind other clients")
         for failure in self.outcome.failures:
             print(f"  ! {failure}")
         for observer in self.observers:

@@ -132,8 +132,8 @@ pub enum Retry {
     Behind(Precedence),
     /// Retry with the user's current permissions.
     UserChanged,
-    /// Retry once the memory account has admitted a large reply.
-    Admitted,
+    /// Retry once the memory account has room for the reply.
+    Granted,
 }
 
 /// A placeholder for a deferred reply inside a reply that has already been written.

@@ -56,7 +56,6 @@ impl Requests {
         Holding {
             total: self.parser.resident() + self.batch.heap_bytes() + big,
             collected: self.parser.collected() + big,
-            value: self.parser.value_bytes(),
             missing: self.parser.missing(),
         }
     }

@@ -65,8 +65,12 @@ impl Outages {
 
     /// For how much longer requests may wait for the node.
     pub fn time_left(&self, node: Option<NodeId>, settings: &Settings, now: Millis) -> Millis {
-        let age = self.by_node.get(&node).map_or(Millis::ZERO, |outage| now.since(outage.since));
-        settings.outage_timeout().since(age)
+        settings.outage_timeout().since(self.age(node, now))
+    }
+
+    /// For how long the node has been unavailable, or zero.
+    pub(super) fn age(&self, node: Option<NodeId>, now: Millis) -> Millis {
+        self.by_node.get(&node).map_or(Millis::ZERO, |outage| now.since(outage.since))
     }
 
     pub fn is_empty(&self) -> bool {

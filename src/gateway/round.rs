@@ -108,6 +108,8 @@ pub(super) struct Traits {
     pub may_write: bool,
     /// The request reads or writes keys, so its reply shows that the node serves its slots.
     pub uses_data: bool,
+    /// The request is a plain read, so it may run twice.
+    pub is_read: bool,
     /// CLIENT CACHING precedes the request.
     pub is_caching: bool,
 }
@@ -138,6 +140,18 @@ pub(super) enum Kind {
     Tracking,
     /// The round after an accepted CLIENT TRACKING, which brings the change to the other sessions.
     Spread,
+}
+
+/// The stage of a round whose replies may lack memory: see `Router::measure`.
+#[derive(Debug, Default)]
+pub(super) enum Run {
+    #[default]
+    First,
+    /// The replies are discarded. These are their sizes, by request.
+    Measuring(Box<[usize]>),
+    /// The second run has yet to be sent.
+    Granted,
+    Second,
 }
 
 #[derive(Debug)]
@@ -173,6 +187,7 @@ pub(super) struct Round {
     pub changes_nodes: bool,
     /// A part of that request has replied OK. Optional parts count too.
     has_changed_node: bool,
+    pub run: Run,
     requests: Vec<Request>,
     pub parts: Vec<Part>,
     /// The number of requests whose replies are written.
@@ -385,6 +400,51 @@ impl Round {
         self.held -= request.pushes.len();
         out.raw(&std::mem::take(&mut request.pushes));
         self.written += 1;
+    }
+
+    /// Whether all unanswered requests may run again.
+    pub fn has_only_reads(&self) -> bool {
+        let is_read =
+            |part: &Part| part.traits.is_read && !matches!(part.payload, Payload::Transaction(_));
+        matches!(self.kind, Some(Kind::Slots | Kind::Barrier))
+            && !self.is_done()
+            && self.parts[self.oldest_parts().start..].iter().all(is_read)
+    }
+
+    /// Discards the replies that are held, and makes their parts unsent.
+    pub fn begin_measuring(&mut self) {
+        self.run = Run::Measuring(self.requests.iter().map(|request| request.held).collect());
+        for part in &mut self.parts {
+            if let State::Answered(reply) = &part.state {
+                let request = &mut self.requests[part.request];
+                self.held -= reply.len();
+                request.held -= reply.len();
+                request.missing += 1;
+                part.state = State::Unsent;
+            }
+        }
+    }
+
+    #[inline]
+    pub fn is_measuring(&self) -> bool {
+        matches!(self.run, Run::Measuring(_))
+    }
+
+    /// Counts bytes of a part's reply, if it is being measured.
+    pub fn count_discarded(&mut self, index: Option<usize>, bytes: usize) {
+        if let (Run::Measuring(sizes), Some(index)) = (&mut self.run, index)
+            && let Some(part) = self.parts.get(index)
+        {
+            sizes[part.request] += bytes;
+        }
+    }
+
+    /// The size of the largest reply that must be merged, once all replies are measured.
+    pub fn measured(&self) -> Option<usize> {
+        let Run::Measuring(sizes) = &self.run else { return None };
+        let unanswered = self.requests.iter().zip(sizes).skip(self.written);
+        let merged = unanswered.filter(|(request, _)| !matches!(request.reply, Reply::Relayed));
+        (self.in_flight == 0).then(|| merged.map(|(_, &size)| size).max().unwrap_or(0))
     }
 
     /// Makes this round's WAIT report at most `acks` replicas.

@@ -206,7 +206,6 @@ impl Batch {
         self.bigs.append(&mut parts.bigs);
         self.has_assembled = true;
         parts.big_bytes = 0;
-        parts.largest = 0;
         if parts.spans.capacity() > SPANS_KEPT_MAX {
             parts.spans = Vec::new();
         }
@@ -220,30 +219,22 @@ pub(super) struct Parts {
     spans: Vec<Span>,
     bigs: Vec<Arc<Vec<u8>>>,
     big_bytes: usize,
-    largest: usize,
 }
 
 impl Parts {
     pub(super) fn push(&mut self, start: usize, len: usize) {
-        self.note_size(len);
         self.spans.push(Span::of_input(start, len));
     }
 
     pub(super) fn push_big(&mut self, big: Vec<u8>) {
         self.spans.push(Span::of_big(self.bigs.len()));
         self.big_bytes += big.len();
-        self.note_size(big.len());
         self.bigs.push(Arc::new(big));
     }
 
-    /// Records the memory that one argument takes.
-    pub(super) fn note_size(&mut self, bytes: usize) {
-        self.largest = self.largest.max(bytes);
-    }
-
-    /// The memory of the largest argument.
-    pub(super) fn largest(&self) -> usize {
-        self.largest
+    /// The first argument. `input` begins with the request.
+    pub(super) fn name<'a>(&'a self, input: &'a [u8]) -> Option<&'a [u8]> {
+        RawRequest { input, spans: &self.spans, bigs: &self.bigs }.get(0)
     }
 
     /// The part of [`Parts::heap_bytes`] that is in use.

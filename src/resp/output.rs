@@ -121,7 +121,17 @@ impl OutputQueue {
         }
         // Spare room pays off only in a backlog of many small replies.
         let spare = if encoder.shared.is_empty() { self.owned.min(SHARED_MIN) } else { 0 };
-        self.copy_into_chunk(&encoder.buf[from..], spare);
+        if encoder.buf.len() - from > BUFFER_KEPT_MAX {
+            // A copy would double the memory of a large reply.
+            let mut rest = std::mem::take(&mut encoder.buf);
+            rest.drain(..from);
+            rest.shrink_to_fit();
+            self.pending += rest.len();
+            self.owned += rest.capacity();
+            self.chunks.push_back(Chunk::Owned(rest));
+        } else {
+            self.copy_into_chunk(&encoder.buf[from..], spare);
+        }
         encoder.clear();
     }
 

@@ -54,6 +54,11 @@ impl Cache {
         self.nodes.iter().map(|node| info_number(node, field)).sum()
     }
 
+    fn expect_closure(&self, node: usize, rule: &str) {
+        eventually(rule, || self.nodes[node].log().contains(&format!("rule={rule}")));
+        assert!(info_number(&self.nodes[node], "memory_budget_closed_clients") > 0);
+    }
+
     #[track_caller]
     fn check_peaks(&self, case: &str) {
         for (index, peak) in self.nodes.iter().map(TestServer::peak_resident_bytes).enumerate() {
@@ -118,7 +123,6 @@ fn prompt_readers_of_large_replies_are_delayed_and_not_closed() {
             (&many[..], Value::Array(vec![piece.clone(); 64])),
             (&["GET", "{b}value"], value.clone()),
             (&["LRANGE", "{b}list", "0", "-1"], Value::Array(vec![value.clone()])),
-            (&["EVAL", "return redis.call('GET', '{b}value')", "1", "{b}none"], value.clone()),
             (&["MGET", "{b}value", other], Value::Array(vec![value.clone(); 2])),
         ] {
             let mut clients = connect(port, CLIENTS);
@@ -148,7 +152,9 @@ fn nodes_do_not_wait_for_each_others_room() {
                         "pipelined" => (keys.map(|key| mget(&[key])).concat(), vec![pieces(64); 2]),
                         _ => (encode(&["MSET", keys[0], half, keys[1], half]), vec![ok()]),
                     };
-                    let mut clients = connect(gateway::port(node), CLIENTS / 4);
+                    // More pipelines than the quota has room for can form a cycle.
+                    let count = if case == "pipelined" { CLIENTS / 16 } else { CLIENTS / 4 };
+                    let mut clients = connect(gateway::port(node), count);
                     scope.spawn(move || exchange(&mut clients, &requests, &replies));
                 }
             }
@@ -212,18 +218,80 @@ fn client_may_send_a_whole_pipeline_before_it_reads() {
 
 #[test]
 #[ignore = "slow"]
-fn stalled_readers_of_copies_are_closed_once_no_room_is_left() {
+fn stalled_readers_of_copies_delay_only_large_requests_and_are_closed() {
     let cache = Cache::start();
     let port = cache.ports()[0];
-    let mut stalled = connect(port, CLIENTS);
+    let page = &value()[..200_000];
+    let mut stalled = connect(port, CLIENTS / 2);
+    cache.nodes[0].client().call(&["RPUSH", "{b}list", page]);
+    // No deadline applies to these clients yet, so a request that waited for them would hang.
+    stalled.iter_mut().for_each(|it| it.check("CLIENT NO-EVICT ON => +OK"));
     stalled.iter_mut().for_each(|it| it.send(b"LRANGE {b}list 0 -1\r\n").expect("sent"));
     eventually("requests wait", || cache.total("memory_budget_waiting_clients") > 0);
-    let mut quiet = Client::connect(port);
-    assert!(quiet.run("GET {b}value") == bulk(&value()));
-    assert!(quiet.run("LINDEX {b}list 0") == bulk(&value()));
+    for mut quiet in cache.ports().map(Client::connect) {
+        assert!(quiet.run("GET {b}value") == bulk(&value()));
+        assert!(quiet.run("LINDEX {b}list 1") == bulk(page));
+        assert!(quiet.call(&["SET", "{b}page", page, "EX", "100"]).is_ok());
+    }
     assert!(cache.total("memory_budget_waiting_clients") > 0, "it has not waited for them");
-    eventually("some are closed", || cache.total("memory_budget_closed_clients") > 0);
+    assert_eq!(cache.total("memory_budget_closed_clients"), 0);
+
+    stalled = connect(port, CLIENTS / 2);
+    stalled.iter_mut().for_each(|it| it.send(b"LRANGE {b}list 0 -1\r\n").expect("sent"));
+    cache.expect_closure(0, "stalled");
+    assert!(Client::connect(port).run("LINDEX {b}list 0") == bulk(&value()));
     cache.check_peaks("stalled readers");
+}
+
+#[test]
+#[ignore = "slow"]
+fn scripts_run_once_and_lose_their_clients_without_room_for_the_replies() {
+    let cache = Cache::start();
+    let script = "redis.call('INCR', KEYS[1]) return redis.call('GET', KEYS[2])";
+    let request = encode(&["EVAL", script, "2", "{b}runs", "{b}value"]);
+    for port in cache.ports() {
+        exchange(&mut connect(port, 10), &request, &[bulk(&value())]);
+    }
+    let mut stalled = connect(cache.ports()[0], CLIENTS);
+    stalled.iter_mut().for_each(|client| client.send(&request).expect("sent"));
+    cache.expect_closure(0, "no-room-for-reply");
+    let runs = bulk(&(CLIENTS + 30).to_string());
+    eventually("all have run", || cache.nodes[0].client().run("GET {b}runs") == runs);
+    cache.check_peaks("scripts");
+}
+
+#[test]
+#[ignore = "slow"]
+fn merged_reads_run_one_at_a_time_unless_they_exceed_the_room() {
+    let cache = Cache::start();
+    let mget = |pairs| encode(&[vec!["MGET"], ["{a}value", "{b}value"].repeat(pairs)].concat());
+    let port = cache.ports()[2];
+    exchange(&mut connect(port, 12), &mget(5), &[Value::Array(vec![bulk(&value()); 10])]);
+    let mut client = Client::connect(port);
+    client.send(&mget(30)).expect("sent");
+    assert!(client.is_closed_after_draining());
+    cache.expect_closure(1, "too-large");
+    cache.check_peaks("MGET");
+}
+
+#[test]
+#[ignore = "slow"]
+fn writers_to_a_hung_shard_make_room_for_other_large_writes() {
+    let cache = Cache::start();
+    let port = cache.ports()[2];
+    let mut writers = connect(port, 15);
+    writers.iter_mut().for_each(|writer| writer.check("STRLEN {b}small => 16000"));
+    cache.nodes[0].pause();
+    let request = &encode(&["SET", "{b}written", &value()]);
+    std::thread::scope(|scope| {
+        for writer in &mut writers {
+            scope.spawn(move || drop(writer.send(request)));
+        }
+        cache.expect_closure(1, "shard-stalled");
+        assert!(Client::connect(port).call(&["SET", "{c}written", &value()]).is_ok());
+        cache.nodes[0].resume();
+    });
+    cache.check_peaks("hung shard");
 }
 
 #[test]

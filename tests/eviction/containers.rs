@@ -51,6 +51,34 @@ fn start_warns_unless_maxmemory_fits_the_limit() {
 }
 
 #[test]
+fn lower_of_the_declared_and_the_visible_limit_applies() {
+    for (visible, limit, base) in [
+        ("max", 200 * MIB, "container-memory-limit"),
+        ("419430400", 200 * MIB, "container-memory-limit"),
+        ("104857600", 100 * MIB, "the cgroup memory limit"),
+    ] {
+        let directives = ["--maxmemory", "50%", "--container-memory-limit", "200mb"];
+        let server = start("memory.max", visible, &directives);
+        let client = &mut server.client();
+        assert_eq!(limits(client), [limit, limit / 2]);
+        assert!(server.log().contains(&format!("maxmemory is 50% of {base}")));
+        eventually("the budget is on", || info_field(client, "memory", "memory_budget_used") > 0);
+    }
+}
+
+#[test]
+fn percentage_of_the_machine_causes_a_warning_in_a_container() {
+    for (maxmemory, declared, warns) in
+        [("75%", "0", true), ("75%", "1gb", false), ("1gb", "0", false)]
+    {
+        let directives =
+            ["--cgroup-dir", ".", "--maxmemory", maxmemory, "--container-memory-limit", declared];
+        let server = TestServer::start_under(&["env", "container=podman"], &directives);
+        assert_eq!(server.log().contains("this container shows no memory limit"), warns);
+    }
+}
+
+#[test]
 fn percentage_follows_the_limit_and_bytes_do_not() {
     let server = start("memory.max", "104857600", &["--maxmemory", "75%"]);
     let client = &mut server.client();

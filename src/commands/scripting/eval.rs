@@ -10,7 +10,7 @@ use crate::spec::{
     Arg, Arity, Begin, CmdError, CmdResult, CommandSpec, Find, Flags, Group, KeyFlags, KeySpec,
     Plan,
 };
-use crate::state::clients::client::Admission;
+use crate::state::clients::client::Counting;
 use crate::state::scripting::scripts::{CachedScript, Form};
 
 pub(super) const FLAGS: Flags =
@@ -131,7 +131,7 @@ fn run_known(cx: &mut Ctx<'_>, args: &mut Args<'_>, only_reads: bool) -> CmdResu
             run_script(cx, args, &mut lease.interpreter, known, &script_args, only_reads)
         }
         // The gateway may have the script. Only gateways that open trunks expect this refusal.
-        None if cx.client.shared.admission == Admission::OnTrunk
+        None if cx.client.shared.counting == Counting::OnTrunk
             && cx.within == CallContext::TopLevel =>
         {
             fence::refuse(cx, &UNKNOWN);

@@ -62,6 +62,14 @@ macro_rules! memory {
             /// that.
             maxmemory: u64 = 0, Memory::ANY, AtRuntime => $crate::config::maxmemory::or_percent;
 
+            /// The container's memory limit, for platforms that hide it from the process, as ECS
+            /// and Fargate can hide a task's limit. Zero declares none.
+            ///
+            /// The node treats it like a cgroup's limit, and the lower of the two applies. It
+            /// compares this limit with its own resident size, so subtract what other processes in
+            /// the task need.
+            container_memory_limit: u64 = 0, Memory::ANY, AtStart + OURS;
+
             /// The directory in which to look for the cgroup memory limit, in place of
             /// `/sys/fs/cgroup`. If it is empty, the node finds the cgroup mounts itself.
             cgroup_dir: Option<Vec<u8>> = None, OptionalText, AtStart + OURS;

@@ -6,7 +6,7 @@ use crate::config::Settings;
 use crate::engine::session::Session;
 use crate::engine::worker::Worker;
 use crate::resp::{ProtocolError, RawRequest};
-use crate::state::clients::client::Admission;
+use crate::state::clients::client::Counting;
 use crate::state::{ClientFlags, Mail};
 
 /// Whether the next request of an unauthenticated connection may run. If not, the connection is
@@ -15,7 +15,7 @@ use crate::state::{ClientFlags, Mail};
 #[cold]
 pub(super) fn may_continue(session: &mut Session, worker: &mut Worker) -> bool {
     let Session { client, requests, out, .. } = session;
-    if let Admission::Reserved(refusal) = client.shared.admission
+    if let Counting::Reserved(refusal) = client.shared.counting
         && !is_from_node(requests.first())
     {
         out.raw(refusal);

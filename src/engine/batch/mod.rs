@@ -30,6 +30,7 @@ use super::worker::Worker;
 use crate::commands::{CommandRecorder, Effects, ReadyKeys, Registered, Retry, reply_limit};
 use crate::keyspace::{Scope, Ticket};
 use crate::spec::CmdError;
+use crate::state::account::{Rule, record_closure};
 use crate::state::clients::transaction::Execution;
 use crate::state::{Client, ClientFlags, Server};
 
@@ -53,7 +54,7 @@ pub(super) fn run(session: &mut Session, worker: &mut Worker, stack: Stack<'_>) 
                     return Some(0);
                 }
             }
-            Err(Retry::Admitted) => {
+            Err(Retry::Granted) => {
                 session.queued = None;
                 return Some(0);
             }
@@ -223,7 +224,11 @@ fn conclude(
     // Pushes and deferred replies are checked against the limit when they are sent.
     session.out.set_limit(usize::MAX);
     if session.out.is_over_limit() {
-        reply_limit::record_excess(&worker.server, &session.client.shared);
+        let client = &session.client.shared;
+        match session.wanted_reply_bytes() {
+            0 => reply_limit::record_excess(&worker.server, client),
+            bytes => record_closure(&worker.server, client, Rule::NoRoomForReply, bytes),
+        }
         session.killed = true;
     }
     let ready = settle(session, &worker.server, execution, ran, effects);

@@ -1,118 +1,135 @@
-//! The memory account's check before each request: see [`crate::state::account::Pace`].
+//! The memory account's limit on each reply: see [`crate::state::account::Pace`].
 //!
-//! A reply's size is unknown until its request has run, so the check estimates it from the values
-//! of the request's keys. A script or KEYS, for example, can exceed that estimate, so an exhausted
-//! account trusts it only for commands that cannot. A request that needs admission releases its
-//! locks before it waits.
+//! Beyond that limit the encoder only counts. A read is then discarded, releases its locks, and
+//! runs again with a grant for the counted size. Any other request has had its effects, so it gets
+//! all the room that is left, and its connection is closed if that is not enough.
 
-use crate::commands::{Ctx, Retry};
-use crate::engine::plan::Step;
-use crate::keyspace::{Key, StrRef};
+use crate::commands::{Ctx, Registered, Retry};
+use crate::resp::Mark;
 use crate::spec::{Flags, Plan};
 
-/// Whether the batch must end before this request, after `taken` others.
+/// Whether the batch must end after the requests that have run.
 #[inline]
-pub(super) fn ends_batch(
-    cx: &mut Ctx<'_>,
-    step: &Step<'_>,
-    keys: &[Key<'_>],
-    taken: usize,
-) -> bool {
+pub(super) fn ends_batch(cx: &Ctx<'_>) -> bool {
     let Some(pace) = &cx.client.pace else { return false };
-    (taken > 0 && pace.ends_turn(cx.out.len()))
-        || (pace.copied_max.is_some() && must_wait(cx, step, keys, taken))
+    pace.ends_turn(cx.out.len()) || cx.out.is_over_limit()
 }
 
-#[cold]
-fn must_wait(cx: &mut Ctx<'_>, step: &Step<'_>, keys: &[Key<'_>], taken: usize) -> bool {
-    let (copied, may_copy_more) = copied_bytes(cx, step, &keys[step.first_key..step.routed_end]);
-    let Some(pace) = &mut cx.client.pace else { return false };
-    let is_large = pace.copied_max.is_some_and(|max| copied > max as usize);
-    let waits = is_large || (may_copy_more && pace.is_strict);
-    if waits && taken == 0 {
-        pace.needs_admission = true;
-        pace.is_uncertain = !is_large;
-        cx.effects.retry = Some(Retry::Admitted);
+/// The state before a command whose reply is measured.
+pub(super) struct Measurement {
+    copied: usize,
+    /// A reply that ends up to here needs no grant.
+    free_end: usize,
+    hits: u64,
+    misses: u64,
+}
+
+impl Measurement {
+    /// `output_max` is the limit of the connection's output without the account.
+    #[inline]
+    pub fn begin(cx: &mut Ctx<'_>, command: &Registered, output_max: usize) -> Option<Measurement> {
+        let pace = cx.client.pace.as_ref()?;
+        let copied = cx.out.copied();
+        let room = if can_repeat(command) { pace.headroom.read } else { pace.headroom.write };
+        cx.out.set_limit(copied.saturating_add(room).min(output_max));
+        Some(Measurement {
+            copied,
+            free_end: copied + pace.portion,
+            hits: cx.db.counters.hits,
+            misses: cx.db.counters.misses,
+        })
     }
-    waits
+
+    /// Called after the command, whose reply begins at `mark`.
+    #[inline]
+    pub fn end(self, cx: &mut Ctx<'_>, command: &Registered, mark: Mark, output_max: usize) {
+        cx.out.set_limit(output_max);
+        if cx.out.copied() > self.free_end || cx.out.is_over_limit() {
+            self.end_large(cx, command, mark, output_max);
+        }
+    }
+
+    #[cold]
+    fn end_large(self, cx: &mut Ctx<'_>, command: &Registered, mark: Mark, output_max: usize) {
+        let is_sent = !cx.client.is_muted() && cx.out.measured() <= output_max;
+        let Some(pace) = cx.client.pace.as_mut().filter(|_| is_sent) else { return };
+        let size = cx.out.measured().saturating_sub(self.copied);
+        if !cx.out.is_over_limit() {
+            pace.built = size;
+            return;
+        }
+        pace.wanted = size;
+        if can_repeat(command) {
+            cx.out.rewind(mark);
+            cx.db.counters.hits = self.hits;
+            cx.db.counters.misses = self.misses;
+            cx.effects.retry = Some(Retry::Granted);
+        }
+    }
 }
 
-/// Estimates the bytes that the request's reply copies from the dataset. Also returns whether it
-/// can copy more.
-fn copied_bytes(cx: &Ctx<'_>, step: &Step<'_>, keys: &[Key<'_>]) -> (usize, bool) {
-    let Some(command) = step.command.filter(|_| !step.queued && step.refusal.is_none()) else {
-        return (0, false);
-    };
-    let is_fast = command.flags.contains(Flags::FAST);
-    // A fast command without a count returns at most one element for each argument.
-    let is_bounded = is_fast && command.count.is_none_or(|at| step.request.get(at).is_none());
-    let may_read_more =
-        matches!(command.spec.plan, Plan::Script | Plan::Transaction | Plan::Patterns)
-            || (command.flags.contains(Flags::READONLY) && !is_bounded);
-    let copied = keys.iter().filter_map(|key| cx.db.peek(key)).map(|entry| {
-        let bytes = entry.original_bytes();
-        match entry.string() {
-            _ if !is_bounded => bytes,
-            Some(StrRef::Big(_)) => 0,
-            _ => bytes.min((bytes / entry.elements().max(1)).saturating_mul(step.request.len())),
-        }
-    });
-    (copied.sum(), may_read_more)
+#[inline]
+fn can_repeat(command: &Registered) -> bool {
+    command.flags.contains(Flags::READONLY) && command.spec.plan != Plan::Script
 }
 
 #[cfg(test)]
 mod tests {
     use crate::engine::testing::Local;
-    use crate::state::account::{Balance, Pace, SMALL_MAX};
+    use crate::resp::Value;
+    use crate::state::account::{Balance, Headroom, Pace};
 
-    /// Runs one turn with so many eighths charged. Returns whether it has ended to wait for
-    /// admission.
-    fn waits(local: &mut Local, requests: &str, eighths: usize, is_admitted: bool) -> bool {
-        let balance = Balance { capacity: 1 << 40, charged: eighths << 37, clients: 1 };
-        local.session.client.pace = Some(Pace::new(balance, is_admitted));
+    /// The size of the reply that has the whole list.
+    const SIZE: usize = 6 + 100 * 1009;
+
+    fn with_list() -> Local {
+        let mut local = Local::default();
+        (0..100).for_each(|_| drop(local.run(&["RPUSH", "list", &"v".repeat(1000)])));
+        local
+    }
+
+    /// Runs one turn with the smallest portion.
+    fn turn(local: &mut Local, requests: &str, read: usize, write: usize) -> Pace {
+        let balance = Balance { capacity: 1, charged: 1 << 40, clients: 1 };
+        local.session.client.pace = Some(Pace::new(balance, Headroom { read, write }));
         local.session.parser().feed(format!("{requests}\r\n").as_bytes());
         local.session.run(&mut local.worker);
-        local.session.needs_admission()
+        local.session.client.pace.take().expect("it is set")
     }
 
     #[test]
-    fn only_requests_that_may_copy_much_wait_and_then_run_once() {
-        // Each request waits from this many eighths on.
-        let cases = [
-            ("PING", 8),
-            ("DBSIZE", 8),
-            ("GET small", 8),
-            ("GET shared", 8),
-            ("LPOP list", 8),
-            ("MULTI\r\nGET small\r\nEXEC", 6),
-            ("HGET hash field", 5),
-            ("MGET small small", 5),
-            ("GETRANGE shared 0 -1", 5),
-            ("LPOP list 100", 5),
-            ("LRANGE list 0 -1", 5),
-            ("KEYS *", 6),
-            ("SRANDMEMBER none -1000", 6),
-            ("SORT none GET *", 6),
-            ("SET small v", 8),
-            ("EVAL return 0", 6),
-            ("MULTI\r\nLRANGE list 0 -1\r\nEXEC", 5),
-        ];
-        for ((request, from), eighths) in
-            cases.into_iter().flat_map(|it| [4, 5, 6].map(|at| (it, at)))
-        {
-            let mut local = Local::default();
-            for (key, len) in [("small", 16_000), ("shared", 1 << 20)] {
-                local.run(&["SET", key, &"v".repeat(len)]);
+    fn small_reply_needs_no_grant_however_large_its_value_is() {
+        for request in ["LINDEX list 5", "LRANGE list 0 2", "SET list v", "DEL list", "KEYS *"] {
+            let pace = turn(&mut with_list(), request, 0, 0);
+            assert_eq!((pace.built, pace.wanted), (0, 0), "{request}");
+        }
+    }
+
+    #[test]
+    fn read_without_room_is_measured_and_counts_once() {
+        for (before, room) in [("", 0), ("INCR m\r\n", 0), ("", SIZE - 10)] {
+            let mut local = with_list();
+            let requests = format!("{before}LRANGE list 0 -1\r\nINCR n");
+            assert_eq!(turn(&mut local, &requests, room, usize::MAX).wanted, SIZE);
+            assert_eq!(turn(&mut local, "", SIZE, 0).built, SIZE);
+            let replies = local.feed(b"");
+            assert_eq!(replies.len(), requests.lines().count());
+            assert_eq!(replies.last(), Some(&Value::Int(1)));
+            let stats = local.server.stats.worker(0);
+            assert_eq!((stats.hits.get(), stats.commands.get()), (1, 100 + replies.len() as u64));
+        }
+    }
+
+    #[test]
+    fn write_runs_once_and_loses_its_client_only_without_room() {
+        let script = "EVAL \"return redis.call('LPOP', 'list', 50)\" 1 list";
+        for request in ["LPOP list 50", "MULTI\r\nLPOP list 50\r\nEXEC", script] {
+            for (room, is_closed) in [(51_000, false), (50_000, true)] {
+                let mut local = with_list();
+                turn(&mut local, request, 0, room);
+                assert_eq!(local.session.is_killed(), is_closed, "{request}");
+                assert_eq!(local.another(1).run(&["LLEN", "list"]), Value::Int(50));
             }
-            local.run(&["HSET", "hash", "field", &"v".repeat(SMALL_MAX + 1)]);
-            (0..100).for_each(|_| drop(local.run(&["RPUSH", "list", &"v".repeat(1000)])));
-            let requests = format!("INCR n\r\n{request}\r\nINCR n");
-            assert_eq!(waits(&mut local, &requests, eighths, false), eighths >= from, "{request}");
-            let is_uncertain = local.session.client.pace.is_some_and(|pace| pace.is_uncertain);
-            assert_eq!(is_uncertain, (from, eighths) == (6, 6), "{request}");
-            assert!(!waits(&mut local, "", eighths, true));
-            assert_eq!(local.feed(b"").len(), requests.lines().count(), "{request}");
-            local.check("GET n => \"2\"");
         }
     }
 }

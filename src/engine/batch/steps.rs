@@ -105,13 +105,14 @@ pub(super) fn run(
     ran.need.take_if(|_| writes_only_sentinel_messages(steps));
     // Checked under the locks: no command of a killed client follows the kill.
     let steps = if cx.client.shared.is_killed() { &mut [] } else { steps };
-    cx.out.set_limit(reply_limit::bytes_max(cx.server, cx.settings, cx.client.flags));
+    let output_max = reply_limit::bytes_max(cx.server, cx.settings, cx.client.flags);
+    cx.out.set_limit(output_max);
     let len = steps.len();
     for step in &mut *steps {
         // Planning assumed that MULTI succeeds. If it failed, the rest is planned again.
         let is_misplanned = step.queued && !cx.client.flags.contains(ClientFlags::MULTI);
         if is_misplanned
-            || pace::ends_batch(cx, step, keys, ran.taken)
+            || (ran.taken > 0 && pace::ends_batch(cx))
             || value_size::must_leave(cx, step, keys, (ran.taken, len))
         {
             break;
@@ -121,7 +122,7 @@ pub(super) fn run(
         if ran.need.is_some() {
             ran.replies.begin(cx.out);
         }
-        if !execute(cx, step, keys) {
+        if !execute(cx, step, keys, output_max) {
             ran.paused = step.command;
             break;
         }
@@ -239,7 +240,7 @@ fn withdraw(cx: &mut Ctx<'_>, taken: usize) {
 /// Runs or queues one planned request and writes its reply. Returns false if the request must wait
 /// for a pause to end.
 #[inline]
-fn execute(cx: &mut Ctx<'_>, step: &mut Step<'_>, keys: &[Key<'_>]) -> bool {
+fn execute(cx: &mut Ctx<'_>, step: &mut Step<'_>, keys: &[Key<'_>], output_max: usize) -> bool {
     let mark = cx.out.mark();
     match admit(cx, step, &keys[step.first_key..step.routed_end]) {
         Ok(command) if step.queued => queue(cx, command, step.request),
@@ -249,11 +250,15 @@ fn execute(cx: &mut Ctx<'_>, step: &mut Step<'_>, keys: &[Key<'_>]) -> bool {
             cx.effects.calls += 1;
             cx.expire_on_local_write(step.flags);
             let own = &keys[step.first_key..step.end_key];
+            let measurement = pace::Measurement::begin(cx, command, output_max);
             if let Err(error) = cx.call(command, step.request, own) {
                 cx.write_error(&error);
             }
             if cx.db.has_met_reservation() {
                 discard_iteration(cx, mark);
+            }
+            if let Some(measurement) = measurement {
+                measurement.end(cx, command, mark, output_max);
             }
             if cx.effects.retry.is_some() {
                 return true; // keep one-shot flags such as ASKING for the retry

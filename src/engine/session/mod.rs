@@ -188,11 +188,11 @@ impl Session {
         }
     }
 
-    /// Whether the latest turn has ended before a request that the memory account must admit.
+    /// The size of the reply for which the latest turn has lacked a grant, or zero.
     #[inline]
     #[must_use]
-    pub fn needs_admission(&self) -> bool {
-        self.client.pace.is_some_and(|pace| pace.needs_admission)
+    pub fn wanted_reply_bytes(&self) -> usize {
+        self.client.pace.as_ref().map_or(0, |pace| pace.wanted)
     }
 
     /// Publishes the buffer sizes for CLIENT LIST. `other_input` is the length and the capacity of

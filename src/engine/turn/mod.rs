@@ -14,7 +14,7 @@ use super::wait::Wait;
 use super::worker::Worker;
 use crate::commands::admission;
 use crate::state::ClientFlags;
-use crate::state::account::SMALL_MAX;
+use crate::state::account::FREE_MAX;
 
 /// Requests parsed before the first of them runs.
 const PARSED_MAX: usize = 256;
@@ -95,7 +95,7 @@ impl Session {
             let was_suspended = stack.suspender().is_some_and(|it| it.has_suspended());
             let ends_early =
                 turn > 0 && (imports || self.is_out_of_time() || self.has_enough_output(worker));
-            if turn >= TURN_MAX || ends_early || self.needs_admission() || was_suspended {
+            if turn >= TURN_MAX || ends_early || self.wanted_reply_bytes() > 0 || was_suspended {
                 return Some(Progress::Yielded);
             }
             if (imports || self.client.restores) && self.awaits_training(worker) {
@@ -135,7 +135,7 @@ impl Session {
 
     #[inline]
     fn has_reached_pace(&self) -> bool {
-        self.client.pace.is_some_and(|pace| pace.ends_turn(self.out.len()))
+        self.client.pace.is_some_and(|pace| pace.wanted > 0 || pace.ends_turn(self.out.len()))
     }
 
     /// Reloads the connection's user after an ACL change. Disconnects the client if its user was
@@ -169,7 +169,7 @@ impl Session {
         // next.
         let max = match limits.authenticated {
             false => 1,
-            true if self.client.pace.is_some_and(|it| it.portion < SMALL_MAX) => TIGHT_PARSED_MAX,
+            true if self.client.pace.is_some_and(|it| it.portion < FREE_MAX) => TIGHT_PARSED_MAX,
             true if has_too_much_output(worker) => TIGHT_PARSED_MAX,
             true => PARSED_MAX,
         };

@@ -30,6 +30,8 @@ use crate::resp::{Encoder, RawRequest};
 use crate::spec::{CmdError, CmdResult, Flags, Group, Merge, Route};
 
 pub(super) const OK: &[u8] = b"+OK\r\n";
+/// The flags of writes and scripts.
+const HAS_EFFECTS: Flags = Flags::WRITE.union(Flags::MAY_REPLICATE).union(Flags::NO_MANDATORY_KEYS);
 
 /// The state of a connection that the gateway keeps itself, instead of a node. RESET clears all of
 /// it except `wait_limit` and `id`.
@@ -239,6 +241,7 @@ impl<'p> Planner<'p, '_> {
         let traits = Traits {
             may_write: may_write(flags),
             uses_data: flags.intersects(USES_DATA),
+            is_read: flags.contains(Flags::READONLY) && !flags.intersects(HAS_EFFECTS),
             is_caching: self.modes.is_caching,
         };
         self.round.add(reply, traits, parts);

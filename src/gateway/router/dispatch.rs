@@ -65,6 +65,13 @@ impl<T: Default> Router<T> {
         }
     }
 
+    /// The age of the longest outage for which the oldest request waits, or zero.
+    pub fn outage_age(&self, now: Millis) -> Millis {
+        let open = self.round.oldest_parts().filter(|&index| !self.round.is_finished(index));
+        let nodes = open.map(|index| self.node_of(self.round.parts[index].target).map(|it| it.id));
+        nodes.map(|node| self.outages.borrow().age(node, now)).max().unwrap_or_default()
+    }
+
     /// The node that a target means now.
     #[inline]
     fn node_of(&self, target: Target) -> Option<&ViewNode> {

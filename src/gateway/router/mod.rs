@@ -5,6 +5,7 @@
 
 mod dispatch;
 mod losses;
+mod measure;
 mod moves;
 mod receive;
 mod stream;
@@ -20,7 +21,7 @@ use super::link::{Link, Remote};
 use super::plan::{ClientId, Modes, Planned, Planner};
 use super::pushes::Deferred;
 use super::retry::Retry;
-use super::round::{Kind, Round, Target, least};
+use super::round::{Kind, Round, Run, Target, least};
 use super::tracking::Recipient;
 use super::{Context, Layout, Outages};
 use crate::base::{Millis, NodeId};
@@ -150,7 +151,7 @@ impl<T: Default> Router<T> {
     }
 
     /// Whether a blocking request is in progress, which may wait until the client's own timeout.
-    fn is_blocked(&self) -> bool {
+    pub fn is_blocked(&self) -> bool {
         matches!(self.round.kind, Some(Kind::Blocking | Kind::Wait))
     }
 
@@ -217,31 +218,28 @@ impl<T: Default> Router<T> {
             || self.round.held() + self.partial_bytes < self.held_max()
             || self.round.is_done()
             || self.discards_replies()
+            || self.round.is_measuring()
             || self.awaits(at)
-    }
-
-    /// The oldest unanswered request, as its round's start and its first part, unless it blocks.
-    pub fn oldest_request(&self) -> Option<(Millis, usize)> {
-        let is_open = self.is_busy() && !self.round.is_done() && !self.is_blocked();
-        is_open.then(|| (self.round.began, self.round.oldest_parts().start))
     }
 
     /// Whether the oldest request waits for a reply from the link at this index.
     #[inline]
-    pub fn awaits(&self, at: usize) -> bool {
+    fn awaits(&self, at: usize) -> bool {
         let oldest = self.round.oldest_parts();
         self.links[at].parts().any(|part| oldest.contains(&part))
-    }
-
-    /// Whether the oldest request waits for the reply of another node.
-    pub fn awaits_other_node(&self) -> bool {
-        (HOME + 1..self.links.len()).any(|at| self.awaits(at))
     }
 
     /// The bytes of requests that the router keeps.
     pub fn input_bytes(&self) -> usize {
         let unsent: usize = self.links.iter().map(|link| link.out.heap_bytes()).sum();
         self.parser.capacity() + self.modes.queued_bytes() + self.round.request_bytes + unsent
+    }
+
+    /// The bytes that the client has sent of its unanswered requests, without the copies.
+    #[inline]
+    pub fn collected_bytes(&self) -> usize {
+        let parsed = self.parser.collected() + self.batch.big_bytes();
+        parsed.max(self.round.request_bytes) + self.queued_bytes()
     }
 
     /// The part of [`Router::input_bytes`] that the open transaction has queued.
@@ -285,7 +283,14 @@ impl<T: Default> Router<T> {
             && match (self.is_busy(), self.round.probe_end) {
                 (false, _) => self.begin_round(cx),
                 (true, Some(_)) => self.first_attempt(cx),
-                (true, None) => self.retry(cx),
+                (true, None) => match self.round.run {
+                    Run::First | Run::Second => self.retry(cx),
+                    Run::Measuring(_) => false,
+                    Run::Granted => {
+                        self.round.run = Run::Second;
+                        self.first_attempt(cx)
+                    }
+                },
             };
         self.round.write_replies(&mut self.out);
         has_acted && (self.round.in_flight() == 0 || self.retry.is_some())

@@ -104,6 +104,10 @@ impl<T: Default> Router<T> {
     fn deliver(&mut self, index: usize, reply: &[u8]) {
         match self.discards_replies() {
             true => self.round.set(index, State::Lost),
+            false if self.round.is_measuring() => {
+                self.round.count_discarded(Some(index), reply.len());
+                self.round.set(index, State::Unsent);
+            }
             false => self.round.answer(index, reply, &mut self.out),
         }
     }

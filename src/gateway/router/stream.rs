@@ -69,7 +69,7 @@ impl<T: Default> Router<T> {
             return self.handling(at) != Handling::Buffer;
         }
         let is_next = match link.parts().next() {
-            Some(part) => self.round.is_relayed_next(part),
+            Some(part) => self.round.is_relayed_next(part) || self.round.is_measuring(),
             None => self.is_push_next(at),
         };
         is_next || link.framer.unbuffered.is_some() || self.discards_replies()
@@ -96,6 +96,9 @@ impl<T: Default> Router<T> {
                 message => message.is_some() && self.is_push_next(at),
             },
             (Some(b'$' | b'=' | b'+' | b'(' | b'*' | b'~' | b'%'), Some(part)) => {
+                if self.round.is_measuring() {
+                    return Handling::Discard;
+                }
                 // The router replaces the reply to CLIENT TRACKING.
                 self.round.is_relayed_next(part) && self.round.kind != Some(Kind::Tracking)
             }
@@ -121,6 +124,7 @@ impl<T: Default> Router<T> {
         if let Some(frame) = &mut self.links[at].framer.unbuffered {
             let end = frame.scanner.frame_end(bytes)?;
             let part = frame.part;
+            self.round.count_discarded(part, end.unwrap_or(bytes.len()));
             if is_passed {
                 self.out.raw(&bytes[..end.unwrap_or(bytes.len())]);
             }
@@ -152,7 +156,9 @@ impl<T: Default> Router<T> {
         }
         let link = &mut self.links[at];
         let is_push = link.framer.partial().starts_with(b">");
-        let mut start = link.framer.release(link.next_part().filter(|_| !is_push))?;
+        let part = link.next_part().filter(|_| !is_push);
+        let mut start = link.framer.release(part)?;
+        self.round.count_discarded(part, start.len());
         self.partial_bytes -= start.len();
         if handling == Handling::Pass {
             if is_push && self.out.proto() == Proto::Resp2 {

@@ -50,6 +50,8 @@ pub struct Checker {
     pub unreplicated: BTreeSet<Operation>,
     /// The operations that have run, each with the version of its tag at that time.
     pub ran: BTreeMap<Operation, u64>,
+    /// The plain reads that have no reply yet. Only those may run again.
+    pub open_reads: BTreeSet<Operation>,
     /// The operations whose clients were told that they have not run.
     disowned: BTreeSet<Operation>,
     /// The latest operation of each client, by tag.
@@ -68,6 +70,14 @@ impl Checker {
             assert!(!is_ordered || latest < number, "{operation:?} has run out of order");
         }
         self.latest.insert((client, tag), number);
+    }
+
+    /// Forgets the runs of a client's unanswered reads, whose replies its router has discarded.
+    pub fn on_repeat(&mut self, client: usize) {
+        self.ran.retain(|it, _| it.client != client || !self.open_reads.contains(it));
+        self.latest.retain(|key, _| key.0 != client);
+        let own = self.ran.keys().filter(|it| it.client == client);
+        self.latest.extend(own.map(|it| ((client, it.tag), it.number)));
     }
 
     pub fn check_user(&self, operation: Operation, user: usize) {
@@ -107,6 +117,9 @@ impl Checker {
 
     fn check(&mut self, outcome: &Outcome, reply: &Value) {
         let Outcome { operations, is_write, .. } = outcome;
+        for operation in operations {
+            self.open_reads.remove(operation);
+        }
         let Some(error) = reply.error().map(String::from_utf8_lossy) else {
             assert!(*reply == outcome.reply, "{operations:?} has got another request's reply");
             let has_run = operations.iter().all(|operation| self.ran.contains_key(operation));

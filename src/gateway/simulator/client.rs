@@ -41,6 +41,8 @@ pub struct Client {
     input: BytesMut,
     decoder: ReplyDecoder,
     operations: usize,
+    /// The operations of the GETs and MGETs in the pipeline that is being sent.
+    reads: Vec<Operation>,
     has_sent_script: bool,
     /// The number of pipelines that it has yet to send.
     pub pipelines: usize,
@@ -61,6 +63,7 @@ impl Client {
             input: BytesMut::new(),
             decoder: ReplyDecoder::new(),
             operations: 0,
+            reads: Vec::new(),
             has_sent_script: false,
             pipelines: if is_subscriber { 0 } else { 8 },
             is_subscriber,
@@ -95,6 +98,7 @@ impl Client {
             }
         }
         (0..=rng.below(8)).for_each(|_| self.send_request(rng));
+        checker.open_reads.extend(self.reads.drain(..));
     }
 
     fn send_setting(&mut self, args: &[&str]) {
@@ -195,6 +199,9 @@ impl Client {
             "MGET" => Value::Array(values),
             _ => values.remove(0),
         };
+        if matches!(name, "GET" | "MGET") {
+            self.reads.extend(&operations);
+        }
         Outcome { reply, operations, is_write: name != "MGET" }
     }
 

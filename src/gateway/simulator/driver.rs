@@ -181,6 +181,10 @@ impl Connection {
             self.router.adopt(Rc::clone(&gateway.layout), env.now, is_open);
         }
         let mut has_progressed = len > 0;
+        if self.router.measured().is_some() && (!env.is_disturbed || env.rng.chance(0.5)) {
+            env.checker.on_repeat(self.client.id);
+            self.router.repeat();
+        }
         has_progressed |= self.each_link(env, |connection, at, env| connection.read(at, env));
         self.advance(gateway, env);
         has_progressed |= self.each_link(env, |it, at, env| it.write(at, gateway, env));
@@ -191,6 +195,7 @@ impl Connection {
         let bound = env.portion_max.map_or(HELD_BOUND, |max| 2 * max + NODES * READ_MAX);
         let is_bounded = held <= bound || gateway.retries() != self.retries_before;
         assert!(is_bounded, "the router holds too much: {held} bytes");
+        has_progressed |= self.router.measured().is_some();
         match self.router.next(self.has_left) {
             Next::Finish
                 if self.client.is_subscriber && env.flaw == Some(Flaw::ClosingIsIgnored) => {}
@@ -249,7 +254,11 @@ impl Connection {
             self.was_throttled = true;
             return Ok(false);
         }
-        // The memory account has no room in this turn.
+        // The memory account has no room for a merged reply.
+        if self.router.held_bytes() > 0 && env.rng.chance(0.1) {
+            self.router.measure();
+        }
+        // The client's socket is full in this turn.
         if env.is_disturbed && self.router.would_hold(at) && env.rng.chance(0.3) {
             self.router.leave_unread(at, env.now);
             return Ok(false);

@@ -20,7 +20,7 @@ pub enum Kind {
     Open = 1,
     Data,
     /// The link's sender may send as many further bytes as the length says. From the gateway, zero
-    /// is a [reminder](super::memory), which release 0.3.0 ignores.
+    /// has no effect; release 0.4.0 sends it.
     Credit,
     /// Ends a link, after its data.
     Close,

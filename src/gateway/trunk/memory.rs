@@ -1,16 +1,11 @@
-//! A trunk under a memory limit: smaller windows, and reminders.
-//!
-//! A *reminder* is a credit of zero from the gateway. It tells the node that the link's client is
-//! waiting for output. If the node has all its credit back, the gateway has read everything and
-//! *awaits* the next reply. Otherwise the gateway delays the link, whose client has not stalled.
+//! A trunk under a memory limit: smaller windows.
 
-use super::frame::{Kind, LinkId};
+use super::frame::Kind;
 use super::{Side, Trunk, WINDOW};
 
 /// The smallest window that a peer can ask for.
 pub(super) const WINDOW_MIN: usize = 1024;
 
-/// Windows.
 impl Trunk {
     /// The memory of the data that waits in this end.
     pub fn held_bytes(&self) -> usize {
@@ -51,42 +46,5 @@ impl Trunk {
             let stopped = self.links.values().filter(|link| WINDOW - link.credit >= before);
             stopped.for_each(|link| link.waker.wake_by_ref());
         }
-    }
-}
-
-/// Reminders.
-impl Trunk {
-    /// Tells the node that the gateway delays the link, if it has left bytes of it unread.
-    pub fn report_delay(&mut self, id: LinkId) {
-        let link = self.link(id);
-        if link.end.is_none() && !link.unread.is_empty() {
-            self.output.begin(Kind::Credit, id, 0);
-        }
-    }
-
-    /// Tells the node that the gateway will read the link's next reply at once.
-    pub fn await_reply(&mut self, id: LinkId) {
-        let link = self.link(id);
-        if link.end.is_some() || !link.unread.is_empty() || link.is_awaited {
-            return;
-        }
-        link.is_awaited = true;
-        if link.credit < WINDOW {
-            link.waker.wake_by_ref(); // its window has grown
-        }
-        let credit = std::mem::take(&mut link.uncredited);
-        if credit > 0 {
-            self.output.begin(Kind::Credit, id, credit);
-        }
-        self.output.begin(Kind::Credit, id, 0);
-    }
-
-    pub fn is_awaited(&mut self, id: LinkId) -> bool {
-        self.link(id).is_awaited
-    }
-
-    /// Whether a reminder has arrived since the last call.
-    pub fn take_reminder(&mut self, id: LinkId) -> bool {
-        std::mem::take(&mut self.link(id).has_reminder)
     }
 }

@@ -75,9 +75,6 @@ struct Link {
     end: Option<End>,
     has_received: bool,
     is_abandoned: bool,
-    /// The gateway awaits the node's next bytes. See [`memory`] for both fields.
-    is_awaited: bool,
-    has_reminder: bool,
     waker: Waker,
 }
 
@@ -91,8 +88,6 @@ impl Link {
             end: None,
             has_received: false,
             is_abandoned: false,
-            is_awaited: false,
-            has_reminder: false,
             waker: Waker::noop().clone(),
         }
     }
@@ -254,14 +249,6 @@ impl Trunk {
                 self.unread_capacity += link.unread.capacity();
                 link.uncredited += header.len;
                 link.has_received = true;
-                link.is_awaited &= self.side == Side::Node;
-            }
-            Kind::Credit if header.len == 0 && self.side == Side::Node => {
-                link.has_reminder = true;
-                link.is_awaited = link.credit == WINDOW;
-                if !link.is_awaited {
-                    return Ok(());
-                }
             }
             Kind::Credit if header.len <= WINDOW - link.credit => link.credit += header.len,
             Kind::Close => link.end = Some(End::Closed),
@@ -420,14 +407,11 @@ impl Trunk {
         let is_free = self.output.bytes.len() < OUTPUT_TARGET && self.waiting.is_empty();
         let is_overfull = self.output.bytes.len() >= 2 * OUTPUT_TARGET;
         let withheld = WINDOW - self.peer_window;
-        let side = self.side;
         let link = self.links.get_mut(&id).expect("the link is open");
         if let Some(end) = &link.end {
             return Poll::Ready(Err(end.clone()));
         }
         link.waker.clone_from(waker);
-        // Others wait for an awaited link, so it has the whole window.
-        let withheld = if link.is_awaited { 0 } else { withheld };
         let wanted: usize = slices.iter().map(|slice| slice.len()).sum();
         let mut len = wanted.min(link.credit.saturating_sub(withheld)).min(PAYLOAD_MAX);
         match link.turn {
@@ -452,7 +436,6 @@ impl Trunk {
         }
         link.turn = Turn::None;
         link.credit -= len;
-        link.is_awaited &= side == Side::Gateway;
         self.output.begin(Kind::Data, id, len);
         let end = self.output.bytes.len() + len;
         for slice in slices {

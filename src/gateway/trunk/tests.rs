@@ -248,39 +248,3 @@ fn output_stays_bounded_when_links_use_their_turns_late() {
         ids.iter().for_each(|_| pass(&mut node, &mut gateway));
     }
 }
-
-#[test]
-fn link_is_awaited_only_while_the_gateway_has_read_all_its_output() {
-    let (mut gateway, mut node) = (Trunk::new(Side::Gateway), Trunk::new(Side::Node));
-    let send = |from: &mut Trunk, to: &mut Trunk| {
-        assert_eq!(to.receive(from.output()), Ok(()));
-        from.advance(from.output().len());
-    };
-    let id = gateway.open(b"");
-    let write =
-        |end: &mut Trunk| assert!(end.write(id, &[IoSlice::new(b"x")], Waker::noop()).is_ready());
-    send(&mut gateway, &mut node);
-    write(&mut node);
-    gateway.await_reply(id);
-    send(&mut gateway, &mut node);
-    assert!(node.take_reminder(id) && !node.is_awaited(id), "the reply was on its way");
-
-    send(&mut node, &mut gateway);
-    gateway.report_delay(id);
-    send(&mut gateway, &mut node);
-    assert!(node.take_reminder(id) && !node.is_awaited(id), "the reply is unread");
-
-    assert!(gateway.read(id, Waker::noop()).is_ready());
-    gateway.await_reply(id);
-    write(&mut gateway);
-    send(&mut gateway, &mut node);
-    assert!(node.is_awaited(id));
-    gateway.await_reply(id);
-    gateway.report_delay(id);
-    assert!(gateway.output().is_empty());
-    gateway.set_window(4096);
-    send(&mut gateway, &mut node);
-    let reply = [IoSlice::new(&[0; 10_000])];
-    assert_eq!(node.write(id, &reply, Waker::noop()), Poll::Ready(Ok(10_000)));
-    assert!(!node.is_awaited(id) && node.write(id, &reply, Waker::noop()).is_pending());
-}

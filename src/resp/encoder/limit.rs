@@ -4,6 +4,8 @@ use super::Encoder;
 
 /// The size of the shortest element, a null of RESP3.
 const ELEMENT_BYTES_MIN: usize = 3;
+/// The bytes around a bulk string whose length has one digit.
+const BULK_FRAMING_MIN: u32 = 6;
 
 impl Encoder {
     /// Sets how many bytes the encoder may hold, not counting the values that it shares.
@@ -27,19 +29,43 @@ impl Encoder {
     pub fn fits(&mut self, bytes: usize) -> bool {
         let fits = self.buf.len().saturating_add(bytes) <= self.limit;
         if !fits {
-            self.drop_write();
+            self.drop_write(bytes);
         }
         fits
     }
 
+    /// The bytes that count toward the limit.
+    #[inline]
+    #[must_use]
+    pub fn copied(&self) -> usize {
+        self.buf.len()
+    }
+
+    /// What [`Encoder::copied`] would be without the limit. It is too low if a handler has stopped
+    /// at the limit, or has dropped more than 4 GiB.
+    #[must_use]
+    pub fn measured(&self) -> usize {
+        self.buf.len() + self.dropped_at.map_or(0, |_| self.dropped as usize - 1)
+    }
+
+    /// Gives the buffer room for exactly `bytes` more. Doubling a large buffer would waste memory.
+    pub fn set_spare_capacity(&mut self, bytes: usize) {
+        self.buf.shrink_to(self.buf.len().saturating_add(bytes));
+        drop(self.buf.try_reserve_exact(bytes));
+    }
+
     #[cold]
-    fn drop_write(&mut self) {
+    fn drop_write(&mut self, bytes: usize) {
         if self.dropped_at.is_none() {
+            self.dropped = 0;
             self.dropped_at = Some(self.buf.len());
             // Add a filler byte, so that every later mark lies past `dropped_at`. Only a rewind to
             // an earlier mark then clears the over-limit state.
             self.buf.push(0);
         }
+        let framing = BULK_FRAMING_MIN + bytes.checked_ilog10().unwrap_or(0);
+        let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
+        self.dropped = self.dropped.saturating_add(bytes).saturating_add(framing);
     }
 
     /// Calls `write` for each of `count` elements, until the encoder is over its limit. This is for

@@ -52,6 +52,8 @@ pub struct Encoder {
     limit: usize,
     /// The offset in `buf` of the first write that was dropped.
     dropped_at: Option<usize>,
+    /// The bytes of the dropped writes, while `dropped_at` is set.
+    dropped: u32,
 }
 
 impl Default for Encoder {
@@ -74,6 +76,7 @@ impl Encoder {
             serves_gateway: false,
             limit: usize::MAX,
             dropped_at: None,
+            dropped: 0,
         }
     }
 

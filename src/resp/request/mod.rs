@@ -251,25 +251,22 @@ impl Parser {
         self.buffered() + self.parts.as_ref().map_or(0, |parts| parts.used_bytes())
     }
 
-    /// The part of [`Parser::collected`] that is the value of the request in progress: the big
-    /// argument that is arriving, or else the largest argument so far.
-    #[inline]
+    /// The name of the request whose argument is arriving, and the number of arguments after that.
     #[must_use]
-    pub fn value_bytes(&self) -> usize {
-        let largest = || self.parts.as_ref().map_or(0, |parts| parts.largest());
-        match self.stage {
-            Stage::Request => 0,
-            Stage::Big { .. } => self.big.len(),
-            Stage::Small { len, .. } => largest().max(len.min(self.rest().len())),
-            Stage::Length { .. } | Stage::BigEnd { .. } => largest(),
-        }
+    pub fn arriving(&self) -> Option<(&[u8], usize)> {
+        let (Stage::Small { left, .. } | Stage::Big { left, .. }) = self.stage else { return None };
+        Some((self.parts.as_ref()?.name(&self.input()[self.begin..])?, left - 1))
     }
 
-    /// The bytes that the big argument that is arriving still lacks.
+    /// The bytes that the argument that is arriving still lacks.
     #[inline]
     #[must_use]
     pub fn missing(&self) -> usize {
-        if let Stage::Big { len, .. } = self.stage { len - self.big.len() } else { 0 }
+        match self.stage {
+            Stage::Small { len, .. } => len.saturating_sub(self.rest().len()),
+            Stage::Big { len, .. } => len - self.big.len(),
+            Stage::Request | Stage::Length { .. } | Stage::BigEnd { .. } => 0,
+        }
     }
 
     /// [`Parser::capacity`] without the part of a big argument that has not been written to.
@@ -433,8 +430,6 @@ impl Parser {
             self.outside += len;
         } else {
             self.at += len;
-            // The argument also stays in `input`.
-            self.parts.get_or_insert_default().note_size(2 * len);
         }
     }
 

@@ -11,7 +11,7 @@ use rlimit::Resource;
 use crate::config::Settings;
 use crate::config::kind::ValueError;
 use crate::server::connection::reserved::RESERVED_MAX;
-use crate::state::clients::client::Admission;
+use crate::state::clients::client::Counting;
 use crate::state::{ClientFlags, Mail, Server};
 
 /// Descriptors reserved for files that the node opens later, not counting its links to peers.
@@ -129,7 +129,7 @@ fn bus_links(server: &Server) -> u64 {
 /// `CLIENT NO-EVICT` stay.
 fn close_newest(server: &Server, capacity: usize) {
     let clients = server.clients.filter(|client| {
-        client.admission == Admission::Regular && !client.flags().contains(ClientFlags::PRIMARY)
+        client.counting == Counting::Regular && !client.flags().contains(ClientFlags::PRIMARY)
     });
     let exempt = ClientFlags::REPLICA.union(ClientFlags::IMPORTS).union(ClientFlags::NO_EVICT);
     let newest = clients.iter().rev().filter(|client| !client.flags().intersects(exempt));

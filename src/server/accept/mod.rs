@@ -17,7 +17,7 @@ use super::net::{AcceptPolicy, Handshakes, Listener, Port, Socket, tls};
 use super::workers::{Order, WorkerHandle};
 use crate::state::Server;
 use crate::state::account::ACCOUNT;
-use crate::state::clients::client::{Admission, Origin};
+use crate::state::clients::client::{Counting, Origin};
 use crate::state::clients::registry::FULL;
 
 /// Pause after running out of file descriptors or memory, instead of spinning on the same error.
@@ -141,7 +141,7 @@ impl Admitter {
             && descriptors::may_keep(origin.fd)
             && self.server.clients.admit(usize::MAX)
         {
-            origin.admission = Admission::Reserved(reply);
+            origin.counting = Counting::Reserved(reply);
             return self
                 .assign(socket, origin, |it, origin| Order::ServeReserved(it, origin, permit));
         }

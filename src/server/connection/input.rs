@@ -113,7 +113,7 @@ impl Connection {
 
     /// Reads from the socket into the session's parser. Zero means end of file.
     fn read(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
-        if !self.may_read(cx) {
+        if !self.may_read() {
             return Poll::Pending;
         }
         let parser = self.session.parser();

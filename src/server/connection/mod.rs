@@ -175,6 +175,8 @@ impl Connection {
         }
         client.close_mailbox();
         self.discard_unsent();
+        self.backlog = None;
+        self.release_grants();
         let mut socket = self.endpoint.into_socket();
         if let Some(stream) =
             socket.take_if(|_| self.session.client.becomes_trunk() && keeps_socket)
@@ -199,7 +201,7 @@ impl Connection {
         }
         self.follow_account(cx);
         let outcome = self.serve(cx);
-        self.settle_before_sleep();
+        self.settle_before_sleep(cx, &|_| None);
         outcome
     }
 
@@ -221,7 +223,7 @@ impl Connection {
             if wants_to_run && std::mem::replace(&mut has_run, true) {
                 return yield_to_others(cx);
             }
-            let lacks_room = wants_to_run && !self.may_run(cx, false);
+            let lacks_room = wants_to_run && !self.may_run();
             if wants_to_run && !lacks_room {
                 self.run();
                 if self.suspended.is_some() {
@@ -346,7 +348,7 @@ impl Connection {
             self.endpoint.socket().into_iter().for_each(Stream::cork);
         }
         self.is_held_up();
-        self.settle_large_work();
+        self.settle_grants();
     }
 
     /// Hands the messages that have come to the session, which then has to run.

@@ -8,7 +8,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use super::Connection;
-use crate::state::clients::client::Admission;
+use crate::state::clients::client::Counting;
 
 /// The most connections that may be proving the secret at a time.
 pub(in crate::server) const RESERVED_MAX: usize = 16;
@@ -56,7 +56,7 @@ pub(in crate::server) async fn serve(mut connection: Connection, permit: Permit)
         Ok(true) => {}
         Ok(false) => poll_fn(|cx| connection.poll(cx)).await,
         Err(_) => {
-            if let Admission::Reserved(refusal) = connection.session.client.shared.admission {
+            if let Counting::Reserved(refusal) = connection.session.client.shared.counting {
                 connection.endpoint.write_last(refusal);
             }
         }

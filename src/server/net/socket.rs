@@ -14,7 +14,7 @@ use socket2::{SockRef, TcpKeepalive};
 use super::encrypted::Encrypted;
 use super::tls::server_name;
 use super::{Address, Stream};
-use crate::state::clients::client::{Admission, Origin};
+use crate::state::clients::client::{Counting, Origin};
 
 /// A TCP, TLS or Unix connection without a runtime. An accepted one is non-blocking, a dialled one
 /// blocks.
@@ -157,7 +157,7 @@ pub(super) fn origin(socket: &SockRef<'_>, tls: bool, peer: &Address) -> Origin 
         unix_socket: !matches!(peer, Address::Ip(_)),
         tls,
         loopback: peer.is_local(),
-        admission: Admission::Regular,
+        counting: Counting::Regular,
     }
 }
 

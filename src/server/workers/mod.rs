@@ -24,7 +24,7 @@ use super::net::{Socket, tls};
 use super::replication::Replicator;
 use crate::base::{Millis, Rng};
 use crate::engine::{Session, Worker, unix_millis};
-use crate::state::clients::client::{Admission, Origin};
+use crate::state::clients::client::{Counting, Origin};
 use crate::state::growth::GROWTH;
 use crate::state::{Client, ClientShared, Server, WorkerStats};
 
@@ -182,7 +182,7 @@ fn serve(
     let mut client = Client::new(Arc::clone(&shared), false);
     // A connection beyond `maxclients` gets no user, so each of its requests is checked.
     let mut login = Ok(());
-    if !matches!(shared.admission, Admission::Reserved(_)) {
+    if !matches!(shared.counting, Counting::Reserved(_)) {
         client.log_out(server.acl.users().default_user());
         login = tls::log_in(&server, &mut client, &socket, now);
     }

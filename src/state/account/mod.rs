@@ -6,33 +6,37 @@
 //!
 //! - Data that can move in pieces, such as a reply on its way to a socket, moves in *portions* that
 //!   shrink as the account fills. It never waits for the account, so output always drains.
-//! - Data that must be whole, such as a request, needs *admission* unless it is small. While the
-//!   account is *short*, connections wait in a [`queue`], and one at a time may overdraw.
+//! - Data that must be whole, such as a request, needs a [`Grant`] if it exceeds a portion. The
+//!   [`policy`] decides on grants.
 //!
 //! Without a limit the account is off, and nothing is charged.
 
-mod admission;
-mod precedence;
-mod queue;
+mod demand;
+mod grant;
+mod policy;
+#[cfg(test)]
+mod simulator;
 
 use std::cell::Cell;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicIsize, AtomicU64, AtomicUsize};
+use std::sync::atomic::{AtomicBool, AtomicIsize, AtomicUsize};
+use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-pub use self::admission::{Admission, Holding, Need, Purpose};
-pub use self::precedence::Precedence;
-use self::queue::{Queue, UNUSED_MAX_IF_AWAITED, UNUSED_MAX_IF_EXHAUSTED};
+pub use self::demand::{Demand, Quota, SMALL_MAX, Side};
+pub use self::grant::{Grant, Part};
+use self::policy::{Action, Policy};
+pub use self::policy::{Activity, Capacity, Headroom, Rule};
 use super::growth::GROWTH;
-use crate::base::{CachePadded, Millis};
+use super::{ClientShared, Mail, Server};
+use crate::base::CachePadded;
 use crate::resp::encoder::SHARED_PUSH_MIN;
 
-/// A request up to this size needs no admission. It exceeds one read of 16 KiB.
-pub const SMALL_MAX: usize = 20 * 1024;
-/// The same for a reply, however many clients there are.
-const SMALL_REPLY_MIN: usize = 2 * 1024;
+/// A connection may hold this much input or messages however full the account is. It exceeds one
+/// read of 16 KiB.
+pub const FREE_MAX: usize = 20 * 1024;
 /// The smallest portion. A stalled connection holds about three portions.
 pub const PORTION_MIN: usize = 4 * 1024;
 /// An empty account has a portion of `1 / PORTIONS` of its capacity.
@@ -41,11 +45,6 @@ const PORTIONS: usize = 256;
 const HALVINGS: usize = 8;
 /// It stops shrinking once every client could take this many portions from what is left.
 const PORTIONS_PER_CLIENT: usize = 6;
-/// See [`Balance::unqueued_max`].
-const UNQUEUED_PARTS: usize = 16;
-/// A client that waits for room is woken for one in this many reviews. Hundreds of them would
-/// otherwise take the processor from the one that they wait for.
-pub const DELAYED_REVIEW_EVERY: u64 = 10;
 /// A worker reports its connections' charges once they have changed by this much in all.
 const UNREPORTED_MAX: usize = 128 * 1024;
 
@@ -55,13 +54,11 @@ pub static ACCOUNT: Account = Account {
     clients: AtomicUsize::new(0),
     receive_buffer: AtomicUsize::new(usize::MAX),
     refuses_clients: AtomicBool::new(false),
-    reviews: AtomicU64::new(0),
+    workers: AtomicUsize::new(1),
     charged: CachePadded(AtomicIsize::new(0)),
-    unfilled: CachePadded(AtomicUsize::new(0)),
-    queue: CachePadded(Mutex::new(Queue::with_backoff())),
-    uncertain: CachePadded(Mutex::new(Queue::with_backoff())),
-    awaited: CachePadded(Mutex::new(Queue::new(UNUSED_MAX_IF_AWAITED))),
-    precedence: CachePadded(Mutex::new(Queue::new(UNUSED_MAX_IF_EXHAUSTED))),
+    filled: CachePadded(AtomicUsize::new(0)),
+    headroom: CachePadded([AtomicUsize::new(0), AtomicUsize::new(0)]),
+    policy: CachePadded(LazyLock::new(Mutex::default)),
 };
 
 thread_local! {
@@ -77,17 +74,13 @@ pub struct Account {
     pub receive_buffer: AtomicUsize,
     /// The connections themselves have taken the last of the room.
     pub refuses_clients: AtomicBool,
-    /// Increases whenever connections must measure their sockets and their progress again.
-    pub reviews: AtomicU64,
+    workers: AtomicUsize,
     /// The sum of all [`Charge`]s, apart from what workers have not reported. It can be negative.
     charged: CachePadded<AtomicIsize>,
-    /// The sum of all [`Unfilled`] bytes.
-    unfilled: CachePadded<AtomicUsize>,
-    /// The queues for each [`Need`].
-    queue: CachePadded<Mutex<Queue>>,
-    uncertain: CachePadded<Mutex<Queue>>,
-    awaited: CachePadded<Mutex<Queue>>,
-    precedence: CachePadded<Mutex<Queue>>,
+    filled: CachePadded<AtomicUsize>,
+    /// The policy's [`Headroom`] for reads and for writes, so that a turn needs no lock.
+    headroom: CachePadded<[AtomicUsize; 2]>,
+    policy: CachePadded<LazyLock<Mutex<Policy<Arc<ClientShared>>>>>,
 }
 
 impl Account {
@@ -114,37 +107,62 @@ impl Account {
         }
     }
 
-    /// The charged bytes that are in use, so that a sample of the container includes them.
+    #[inline]
+    #[must_use]
+    pub fn headroom(&self) -> Headroom {
+        Headroom { read: self.headroom[0].load(Relaxed), write: self.headroom[1].load(Relaxed) }
+    }
+
+    /// The granted bytes that are in use, so that a sample of the container includes them.
     #[must_use]
     pub fn filled(&self) -> usize {
-        self.charged().saturating_sub(self.unfilled.load(Relaxed))
+        self.filled.load(Relaxed)
     }
 
-    /// Sets the capacity, or turns the account off. Passes on an overdraft that is not being used.
-    pub fn correct(&self, capacity: Option<usize>, now: Millis) {
-        self.capacity.store(capacity.map_or(0, |bytes| bytes.max(1)), Relaxed);
-        self.clients.store(super::ClientShared::existing(), Relaxed);
-        let balance = self.balance();
-        // Each lapse admits more work. That is needless while begun work is being finished.
-        let is_finishing = [&self.awaited, &self.precedence].iter().any(|it| it.lock().is_busy());
-        if is_finishing && balance.is_exhausted() {
-            self.queue.lock().renew();
-        }
-        for queue in self.admission_queues() {
-            queue.lock().tick(now, balance);
-        }
-        // Precedence also applies on other nodes, which may be exhausted although this one is not.
-        self.precedence.lock().tick(now, Balance { charged: balance.capacity, ..balance });
+    /// Turns the account on, with these capacities for all charges and for the grants.
+    pub fn correct(&self, capacity: usize, for_grants: Capacity, workers: usize) {
+        self.clients.store(ClientShared::existing(), Relaxed);
+        // A reply's buffer can take twice its size while it grows.
+        self.workers.store(workers.max(2), Relaxed);
+        self.decide(|policy| policy.sample(for_grants));
+        self.capacity.store(capacity.max(1), Relaxed);
     }
 
-    /// The number of connections that wait for admission.
+    /// Each connection drops its grants when it is next woken.
+    pub fn turn_off(&self) {
+        self.capacity.store(0, Relaxed);
+        self.refuses_clients.store(false, Relaxed);
+    }
+
+    /// The number of requests that wait for a grant.
     #[must_use]
     pub fn waiting(&self) -> usize {
-        self.admission_queues().iter().map(|queue| queue.lock().waiting()).sum()
+        self.policy.lock().waiting()
     }
 
-    fn admission_queues(&self) -> [&Mutex<Queue>; 3] {
-        [&self.queue, &self.uncertain, &self.awaited]
+    /// Gives the policy an input, and performs its actions.
+    fn decide<R>(&self, input: impl FnOnce(&mut Policy<Arc<ClientShared>>) -> R) -> R {
+        let mut policy = self.policy.lock();
+        let result = input(&mut policy);
+        let Headroom { read, write } = policy.headroom(self.workers.load(Relaxed));
+        self.headroom[0].store(read, Relaxed);
+        self.headroom[1].store(write, Relaxed);
+        let actions = policy.take_actions();
+        let has_waiters = policy.waiting() > 0;
+        drop(policy);
+        if has_waiters {
+            GROWTH.wake();
+        }
+        for action in actions {
+            match action {
+                Action::Wake(client) => client.wake(),
+                Action::Close(client) => {
+                    client.mark_killed();
+                    client.post(Mail::Kill);
+                }
+            }
+        }
+        result
     }
 
     /// Reports the rest of the calling worker's charges.
@@ -178,6 +196,19 @@ impl Account {
     }
 }
 
+/// Counts and logs the disconnection of a client that holds or needs so many bytes.
+#[cold]
+pub fn record_closure(server: &Server, client: &ClientShared, rule: Rule, bytes: usize) {
+    server.stats.budget.closed_clients.fetch_add(1, Relaxed);
+    tracing::warn!(
+        client = client.id,
+        address = %client.peer,
+        rule = %rule.name(),
+        bytes,
+        "memory budget: dropping a client"
+    );
+}
+
 /// The state of the account at one moment.
 #[derive(Clone, Copy, Debug)]
 pub struct Balance {
@@ -189,13 +220,6 @@ pub struct Balance {
 }
 
 impl Balance {
-    /// Whether more is charged than is left. The other half is for admitted work to finish in.
-    #[inline]
-    #[must_use]
-    pub fn is_short(self) -> bool {
-        self.charged > self.capacity / 2
-    }
-
     /// Whether three quarters are charged. The last one is a margin for the allocator's waste.
     #[inline]
     #[must_use]
@@ -210,18 +234,11 @@ impl Balance {
         self.charged <= self.capacity / HALVINGS
     }
 
-    /// The largest reply that needs no admission: one that all clients could get at once.
+    /// What one socket may take in addition. That is a fraction of what is left below seven
+    /// eighths, so any number of sockets stay below that mark.
     #[must_use]
-    pub fn small_reply_max(self) -> usize {
-        let left = self.capacity.saturating_sub(self.charged);
-        (left / self.clients.max(1)).clamp(SMALL_REPLY_MIN, SMALL_MAX)
-    }
-
-    /// The size of the largest request with one value that need not queue. Each takes a fraction of
-    /// what is left below seven eighths, so any number of them stay below that mark.
-    #[must_use]
-    pub fn unqueued_max(self) -> usize {
-        (self.capacity - self.capacity / 8).saturating_sub(self.charged) / UNQUEUED_PARTS
+    pub fn spare(self) -> usize {
+        (self.capacity - self.capacity / 8).saturating_sub(self.charged) / 16
     }
 
     /// The most bytes that a connection may put into each buffer on its data's way: a power of two.
@@ -272,25 +289,15 @@ impl Drop for Charge {
     }
 }
 
-/// The part of a [`Charge`] that is reserved for data that does not exist yet.
-#[derive(Debug, Default)]
-pub struct Unfilled(usize);
-
-impl Unfilled {
-    #[inline]
-    pub fn set(&mut self, bytes: usize) {
-        let bytes = bytes - bytes % UNREPORTED_MAX;
-        let before = std::mem::replace(&mut self.0, bytes);
-        if before != bytes {
-            ACCOUNT.unfilled.fetch_add(bytes.wrapping_sub(before), Relaxed);
-        }
-    }
-}
-
-impl Drop for Unfilled {
-    fn drop(&mut self) {
-        self.set(0);
-    }
+/// The memory of a session or of a gateway's router, in bytes.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Holding {
+    /// All its buffers, except values that it shares with the dataset or with other clients.
+    pub total: usize,
+    /// The requests and the transaction, which are of no use until they are whole.
+    pub collected: usize,
+    /// What is known to be missing from them.
+    pub missing: usize,
 }
 
 /// The account's limits on one turn of a session.
@@ -300,29 +307,28 @@ pub struct Pace {
     pub portion: usize,
     /// It also ends once this much is charged, because its requests may push to other clients.
     charged_max: usize,
-    /// If set, the turn runs no request whose reply may copy more bytes than this.
-    pub copied_max: Option<u32>,
-    /// Only a reply with a certain bound counts as small, because estimates can be wrong.
-    pub is_strict: bool,
-    /// The turn has ended before such a request.
-    pub needs_admission: bool,
-    /// That request has a small estimate: see [`Need::Uncertain`].
-    pub is_uncertain: bool,
+    /// The most bytes that one reply may copy.
+    pub headroom: Headroom,
+    /// The size of the reply that has ended the turn by exceeding the portion, or zero.
+    pub built: usize,
+    /// The size of the reply that has ended the turn by exceeding its headroom, or zero.
+    pub wanted: usize,
 }
 
 impl Pace {
     #[inline]
     #[must_use]
-    pub fn new(balance: Balance, is_admitted: bool) -> Pace {
+    pub fn new(balance: Balance, headroom: Headroom) -> Pace {
         let portion = balance.portion();
         Pace {
             portion,
             charged_max: (balance.capacity / 2).max(balance.charged + portion),
-            copied_max: (balance.is_short() && !is_admitted)
-                .then(|| balance.small_reply_max() as u32),
-            is_strict: balance.is_exhausted(),
-            needs_admission: false,
-            is_uncertain: false,
+            headroom: Headroom {
+                read: headroom.read.max(portion),
+                write: headroom.write.max(portion).max(FREE_MAX),
+            },
+            built: 0,
+            wanted: 0,
         }
     }
 

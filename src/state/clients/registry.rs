@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use dashmap::DashMap;
 use parking_lot::{Mutex, MutexGuard};
 
-use super::client::{Admission, EvictionNotices};
+use super::client::{Counting, EvictionNotices};
 use super::kill::DeferredReply;
 use crate::state::leaks::{Leaks, Resource};
 use crate::state::{ClientFlags, ClientShared};
@@ -44,7 +44,7 @@ pub struct Registry {
 
 /// Whether the client is one of the `maxclients`.
 fn was_admitted(client: &ClientShared) -> bool {
-    !client.flags().contains(ClientFlags::PRIMARY) && client.admission != Admission::OnTrunk
+    !client.flags().contains(ClientFlags::PRIMARY) && client.counting != Counting::OnTrunk
 }
 
 impl Registry {
@@ -158,7 +158,7 @@ impl Registry {
 
     /// Forgets an admitted and assigned connection, or a link on a trunk.
     pub fn remove(&self, client: &ClientShared) {
-        if client.admission == Admission::OnTrunk {
+        if client.counting == Counting::OnTrunk {
             return self.withdraw(client);
         }
         self.per_worker[client.worker()].fetch_sub(1, Ordering::Relaxed);

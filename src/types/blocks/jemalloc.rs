@@ -9,15 +9,18 @@ use std::ffi::{CStr, c_uint, c_void};
 use std::ptr::{self, NonNull};
 use std::sync::LazyLock;
 
-use tikv_jemalloc_ctl::thread;
+use tikv_jemalloc_ctl::{Access, AsName, thread};
 use tikv_jemalloc_sys::{
     MALLOCX_ALIGN, MALLOCX_ARENA, MALLOCX_TCACHE_NONE, dallocx, mallctlbymib, mallctlnametomib,
     mallocx,
 };
 
-/// jemalloc's largest small size class with 4 KiB pages. Larger allocations are never moved,
-/// although a larger page size may put some of them in slabs.
-pub(super) const SLAB_CLASS_MAX: usize = 14 << 10;
+/// The largest size class that jemalloc keeps in slabs: 14 KiB with pages of 4 KiB, and 224 KiB
+/// with pages of 64 KiB. Larger allocations have pages of their own, and are never moved.
+pub(super) static SLAB_CLASS_MAX: LazyLock<usize> = LazyLock::new(|| {
+    let classes: u32 = b"arenas.nbins\0".name().read().unwrap_or(1);
+    format!("arenas.bin.{}.size\0", classes - 1).name().read().unwrap_or(0)
+});
 
 /// The result of `experimental.utilization.query`.
 #[repr(C)]
@@ -105,7 +108,7 @@ static QUERIES: LazyLock<Option<Queries>> = LazyLock::new(|| {
 /// `block` must come from the global allocator with this layout. If it is moved, the old address
 /// must not be used again.
 pub(super) unsafe fn relocate(block: NonNull<u8>, layout: Layout) -> Option<NonNull<u8>> {
-    if layout.size() > SLAB_CLASS_MAX {
+    if layout.size() > *SLAB_CLASS_MAX {
         return None;
     }
     let queries = QUERIES.as_ref()?;
@@ -135,6 +138,12 @@ pub(super) unsafe fn relocate(block: NonNull<u8>, layout: Layout) -> Option<NonN
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn largest_slab_class_follows_the_page_size() {
+        let page: usize = b"arenas.page\0".name().read().expect("a size");
+        assert_eq!(*SLAB_CLASS_MAX, page * 7 / 2);
+    }
 
     #[test]
     fn only_allocations_in_sparse_slabs_are_moved() {

@@ -40,7 +40,7 @@ impl Defrag {
         }
         // SAFETY: guaranteed by the caller.
         let moved = unsafe {
-            if self.moves_everything() || IS_CHECKED && layout.size() <= jemalloc::SLAB_CLASS_MAX {
+            if self.moves_everything() || IS_CHECKED && layout.size() <= *jemalloc::SLAB_CLASS_MAX {
                 Some(reallocate(block, layout))
             } else {
                 jemalloc::relocate(block, layout)
@@ -91,7 +91,7 @@ impl Defrag {
     pub fn deque<T>(&mut self, deque: &mut VecDeque<T>) {
         // Skip a buffer that is too large for a slab. It would not move, and the conversion to a
         // `Vec` would rotate its elements for nothing.
-        if deque.capacity().saturating_mul(size_of::<T>()) > jemalloc::SLAB_CLASS_MAX {
+        if deque.capacity().saturating_mul(size_of::<T>()) > *jemalloc::SLAB_CLASS_MAX {
             return self.record_miss();
         }
         let mut vec = Vec::from(take(deque));

@@ -9,7 +9,7 @@ use super::field::{Field, gauge, text};
 use super::reading::Reading;
 use super::rule::Rule;
 use crate::state::ClientFlags;
-use crate::state::clients::client::Admission;
+use crate::state::clients::client::Counting;
 use crate::state::conditions::Condition;
 use crate::state::metrics::handshakes::HANDSHAKES;
 
@@ -163,7 +163,7 @@ impl Clients {
                 kind.replication_links += u64::from(is_link);
             }
             let is_link = client.is_gateway_link();
-            let is_on_trunk = client.admission == Admission::OnTrunk;
+            let is_on_trunk = client.counting == Counting::OnTrunk;
             sum.private_links += usize::from(is_link && !is_on_trunk);
             sum.links_on_trunks += usize::from(is_on_trunk);
             sum.gateway_clients += u64::from(flags.contains(ClientFlags::GATEWAY) && !is_link);

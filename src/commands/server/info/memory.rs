@@ -71,7 +71,7 @@ pub(super) const FIELDS: &[Field] = &[
     ),
     gauge(
         "memory_budget_waiting_clients",
-        "Clients whose large request or reply waits for room in the container.",
+        "Clients whose request or reply waits for room in the container.",
         |_| (ACCOUNT.waiting() as u64).into(),
     ),
     gauge("memory_budget_slowing", "1 while the container's limit slows writers.", |it| {

@@ -1,7 +1,7 @@
 //! A connection under a container's memory limit: it applies the rules of
 //! [the account](crate::state::account) to its reads, turns and writes, and charges its buffers.
 
-mod admission;
+mod grants;
 mod portions;
 mod review;
 mod turns;
@@ -10,15 +10,17 @@ use std::io::{self, IoSlice};
 use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll, ready};
 
+use self::grants::Grants;
+pub(super) use self::grants::{COPIES, is_last_value};
+use self::review::Reviews;
 use self::turns::WriteTurn;
-use super::Connection;
 use super::endpoint::Endpoint;
+use super::{Connection, WorkerContext};
 use crate::resp::Parser;
 use crate::server::net::SocketBuffers;
 use crate::state::account::{
-    ACCOUNT, Admission, Charge, DELAYED_REVIEW_EVERY, Holding, PORTION_MIN, Unfilled,
+    self, ACCOUNT, Activity, Charge, Grant, Holding, PORTION_MIN, Rule, Side,
 };
-use crate::state::growth::GROWTH;
 
 /// Input up to this size is worth copying, to free the rest of its buffer.
 const SHRUNK_MAX: usize = 128 * 1024;
@@ -29,15 +31,16 @@ const TURN_BYTES_MIN: usize = 16 * 1024;
 #[derive(Default)]
 pub(super) struct Budget {
     charge: Charge,
-    unfilled: Unfilled,
-    admission: Admission<'static>,
+    grants: Option<Box<Grants>>,
+    reviews: Option<Box<Reviews>>,
     socket: SocketBuffers,
-    /// The memory that a gateway connection has outside its session.
+    /// The side that the client's own input and output count toward.
+    pub side: Side,
+    /// The memory of a gateway connection's router, and of the session's output on its way there.
     pub relayed: Holding,
-    /// The bytes of the copies that it will make of them.
-    pub relayed_copies: usize,
-    /// It needs reviews even if it holds little here.
-    pub wants_reviews: bool,
+    pub home_output: usize,
+    /// The length of that router's output, unless it is still merging a reply.
+    pub merged: Option<usize>,
     /// The bytes that have been read since the backlog was last empty.
     read_ahead: usize,
     /// The account's portion when the task was last woken.
@@ -48,14 +51,6 @@ pub(super) struct Budget {
     largest_push: usize,
     /// The size of the latest push, until the connection has tried to send it.
     latest_push: Option<usize>,
-    /// The number of the latest review, and the bytes that the client had taken and sent by then.
-    review: u64,
-    moved: (u64, u64),
-    /// The number of reviews for which the latest large request has waited here. TCP backs off
-    /// meanwhile, so the client's next bytes may take as long.
-    waited_reviews: u32,
-    /// For this many more reviews, the link's gateway is known to delay it.
-    delayed_reviews: u32,
     /// The client has taken no output for a whole interval between reviews.
     is_stalled: bool,
 }
@@ -117,14 +112,7 @@ impl Connection {
         }
         let Some(budget) = &mut self.budget else { return };
         budget.portion = ACCOUNT.balance().portion();
-        let review = ACCOUNT.reviews.load(Relaxed);
-        let elapsed = review - std::mem::replace(&mut budget.review, review);
-        if elapsed > 0 {
-            self.review(elapsed.min(DELAYED_REVIEW_EVERY) as u32);
-        }
-        if let Some(budget) = &mut self.budget {
-            budget.turn.begin(cx);
-        }
+        budget.turn.begin(cx);
     }
 
     #[cold]
@@ -137,74 +125,67 @@ impl Connection {
     }
 
     pub(super) fn leave_account(&mut self) {
+        self.release_grants();
         self.budget = None;
         self.session.client.pace = None;
         self.session.client.shared.charged.store(0, Relaxed);
     }
 
-    #[inline(always)]
-    fn holding(&self, budget: &Budget) -> Holding {
-        let session = self.session.holding();
-        let backlog = self.backlog.as_ref().map_or(0, |backlog| backlog.owned_bytes());
-        // A client that sends without reading makes the node collect its replies too.
-        let unread = if budget.is_stalled && self.is_backed_up() { backlog } else { 0 };
-        Holding {
-            total: session.total + budget.relayed.total + backlog,
-            collected: session.collected + budget.relayed.collected + unread,
-            value: session.value + budget.relayed.value,
-            missing: session.missing + budget.relayed.missing,
+    /// Releases the grants, and reports if the account has closed the connection for one.
+    pub(super) fn release_grants(&mut self) {
+        let Some(mut grants) = self.budget.as_mut().and_then(|it| it.grants.take()) else { return };
+        let bytes = grants.sides.iter().map(Grant::claimed_bytes).sum();
+        if let Some(rule) = grants.sides.iter_mut().find_map(Grant::release) {
+            self.record_closure(rule, bytes);
         }
     }
 
-    /// Charges what the connection holds now.
+    pub(super) fn record_closure(&self, rule: Rule, bytes: usize) {
+        let server = &self.context.worker.borrow().server;
+        account::record_closure(server, &self.session.client.shared, rule, bytes);
+    }
+
+    /// Charges what the connection holds now. Returns whether it needs reviews.
     #[inline]
-    pub(super) fn settle(&mut self) {
-        let Some(held) = self.budget.as_ref().map(|budget| self.holding(budget)) else { return };
-        let Some(budget) = &mut self.budget else { return };
+    fn settle(&mut self) -> bool {
+        if self.uses_grants() {
+            self.follow_grants();
+        }
+        let Some(budget) = &mut self.budget else { return false };
         if let Some(stream) = self.endpoint.socket() {
             budget.socket.after_writes(stream, budget.portion);
         }
-        let reserved = budget.admission.follow(held, self.session.needs_admission())
-            + budget.relayed_copies
-            + budget.socket.reserved();
-        budget.unfilled.set(reserved);
-        let in_socket = budget.socket.unsent + budget.socket.unread;
-        let bytes = held.total + reserved + in_socket;
-        // The `budget` thread skips the reviews while nothing is charged.
-        budget.charge.set(bytes.max(usize::from(budget.wants_reviews)));
-        let needs_review = in_socket > 0
-            || budget.wants_reviews
-            || self.backlog.is_some()
-            || budget.admission.has_work()
-            || (budget.portion == PORTION_MIN && bytes > 2 * PORTION_MIN);
-        let shared = &self.session.client.shared;
-        let had_reviews = shared.charged.load(Relaxed) > 0;
-        shared.charged.store(if needs_review { bytes.max(1) as u64 } else { 0 }, Relaxed);
-        if needs_review && !had_reviews {
-            ACCOUNT.report();
-            GROWTH.wake();
-        }
-        let awaits_trunk = self.backlog.is_some()
-            && matches!(&self.endpoint, Endpoint::Link(link) if link.has_credit());
-        let is_queued = budget.admission.is_waiting() || budget.turn.is_queued() || awaits_trunk;
-        if needs_review && !is_queued && budget.delayed_reviews == 0 {
-            shared.is_delayed.store(false, Relaxed);
-        }
+        let in_socket = budget.socket.unsent + budget.socket.unread + budget.socket.reserved();
+        let backlog = self.backlog.as_ref().map_or(0, |backlog| backlog.owned_bytes());
+        let relayed = budget.relayed.total + budget.home_output;
+        let bytes = self.session.holding().total + relayed + backlog + in_socket;
+        budget.charge.set(bytes);
+        let needs_review = in_socket > 0 || self.backlog.is_some() || budget.grants.is_some();
+        let may_be_closed = needs_review || bytes > 2 * PORTION_MIN;
+        let charged = if may_be_closed { bytes.max(1) as u64 } else { 0 };
+        self.session.client.shared.charged.store(charged, Relaxed);
+        needs_review
     }
 
-    /// Called before the task sleeps.
+    /// Called before the task sleeps. See [`Connection::poll_review`] for `forwarded`.
     #[inline]
-    pub(super) fn settle_before_sleep(&mut self) {
+    pub(super) fn settle_before_sleep(
+        &mut self,
+        cx: &mut Context<'_>,
+        forwarded: &dyn Fn(&WorkerContext) -> Option<Activity>,
+    ) {
         if self.budget.is_some() && self.suspended.is_none() {
             self.shrink_input();
-            self.settle();
+            if self.settle() || self.budget.as_ref().is_some_and(|it| it.reviews.is_some()) {
+                self.poll_review(cx, forwarded);
+            }
         }
     }
 
-    /// Called around each turn, so that the admission notices the end of a large request.
+    /// Called around each turn, so that a pipeline releases the grant of each request.
     #[inline]
-    pub(super) fn settle_large_work(&mut self) {
-        if self.has_large_work() {
+    pub(super) fn settle_grants(&mut self) {
+        if self.uses_grants() {
             self.settle();
         }
     }

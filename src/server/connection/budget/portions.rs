@@ -3,14 +3,22 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use super::Connection;
-use crate::state::account::{ACCOUNT, SMALL_MAX};
+use crate::state::account::{ACCOUNT, FREE_MAX, Rule};
 use crate::state::{ClientFlags, Mail};
 
 impl Connection {
-    /// Whether a portion of replies waits for the client.
+    /// Whether a portion of replies waits for the client, or any part of a reply with a grant.
     #[inline]
-    pub(super) fn is_backed_up(&self) -> bool {
-        self.budget.as_ref().is_some_and(|it| self.pending() >= it.portion + it.pushed)
+    pub(in crate::server::connection) fn is_backed_up(&self) -> bool {
+        let (Some(budget), Some(backlog)) = (&self.budget, &self.backlog) else { return false };
+        let replies = backlog.pending().saturating_sub(budget.pushed);
+        replies >= budget.portion || (replies > 0 && budget.reply_bytes() > 0)
+    }
+
+    /// Whether the unsent replies allow a read.
+    #[inline]
+    pub(in crate::server::connection) fn takes_input(&self) -> bool {
+        !self.is_backed_up() || self.is_stalled()
     }
 
     /// Whether the client sends without reading, as many do until their whole pipeline is sent.
@@ -29,7 +37,7 @@ impl Connection {
     /// than its requests. The parser's one buffer would need twice their size to grow.
     pub(in crate::server::connection) fn prefers_replies(&self) -> bool {
         let read = self.budget.as_ref().map_or(0, |budget| budget.read_ahead);
-        self.is_stalled() && read > SMALL_MAX && self.retained() < 2 * read
+        self.is_stalled() && read > FREE_MAX && self.retained() < 2 * read
     }
 
     fn unsent(&mut self) -> usize {
@@ -42,8 +50,7 @@ impl Connection {
         let (Some(budget), Mail::Push(push)) = (&self.budget, &mail) else {
             return self.session.deliver(mail);
         };
-        let is_long_line =
-            matches!(&**push, crate::resp::Value::Simple(it) if it.len() > SMALL_MAX);
+        let is_long_line = matches!(&**push, crate::resp::Value::Simple(it) if it.len() > FREE_MAX);
         match is_long_line || before >= budget.portion || !ACCOUNT.balance().is_ample() {
             true => self.session.deliver_shared(mail),
             false => self.session.deliver(mail),
@@ -66,18 +73,18 @@ impl Connection {
         let Some(latest) = budget.latest_push.take() else { return false };
         let bytes = budget.pushed.saturating_sub(latest);
         let balance = ACCOUNT.balance();
-        let copies = self.backlog.as_ref().map_or(0, |it| it.owned_bytes()) + budget.relayed.total;
-        let is_overdrawn = balance.charged >= balance.capacity && copies > SMALL_MAX;
+        let copies = self.backlog.as_ref().map_or(0, |it| it.owned_bytes())
+            + budget.relayed.total
+            + budget.home_output;
+        let is_overdrawn = balance.charged >= balance.capacity && copies > FREE_MAX;
         let lacks_room = is_overdrawn || (balance.is_exhausted() && budget.is_stalled);
-        let bytes_max = if lacks_room { SMALL_MAX } else { balance.capacity / 2 };
+        let bytes_max = if lacks_room { FREE_MAX } else { balance.capacity / 2 };
         let is_over =
             bytes > bytes_max && !self.session.client.flags.contains(ClientFlags::NO_EVICT);
         if is_over {
             let stats = &self.context.worker.borrow().server.stats;
-            stats.budget.closed_clients.fetch_add(1, Relaxed);
             stats.evicted_clients.fetch_add(1, Relaxed);
-            let client = self.session.client.shared.id;
-            tracing::warn!(client, bytes, "memory budget: dropping a client with unread messages");
+            self.record_closure(Rule::UnreadMessages, bytes);
         }
         is_over
     }

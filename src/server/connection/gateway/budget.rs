@@ -6,25 +6,36 @@
 use std::task::Context;
 
 use super::Gateway;
-use crate::gateway::HOME;
-use crate::server::connection::budget::shrink_if_needed;
-use crate::state::account::{Holding, SMALL_MAX};
+use super::links::Transport;
+use crate::base::Millis;
+use crate::gateway::{HOME, Router};
+use crate::server::connection::WorkerContext;
+use crate::server::connection::budget::{COPIES, is_last_value, shrink_if_needed};
+use crate::state::Mail;
+use crate::state::account::{Activity, Demand, FREE_MAX, Holding, Part, Rule, SMALL_MAX, Side};
 
-/// What the gateway collects can exist this many times: as it has arrived, as parts by slot, and as
-/// output. The copies are charged in advance.
-const COPIES: usize = 3;
-/// For admission, it counts this many times, because most requests are not split.
-const USUAL_COPIES: usize = 2;
 /// From this portion on, the router buffers whole frames, which is faster.
 const PLENTY: usize = 4 << 20;
+/// The largest portion otherwise. A reply's node sees the client's progress only in portions, and
+/// would take a slow client for stalled.
+const PORTION_MAX: usize = 256 * 1024;
 
 impl Gateway {
     /// Called whenever the task is woken.
     #[inline]
     pub(super) fn follow_account(&mut self, cx: &mut Context<'_>) {
         self.home.follow_account(cx);
-        let portion = self.portion();
-        self.router.set_portion(if portion < PLENTY { portion } else { usize::MAX });
+        let mut portion = usize::MAX;
+        if let Some(budget) = &mut self.home.budget {
+            budget.side = Side::Forwarding;
+            if budget.portion < PLENTY {
+                budget.portion = budget.portion.min(PORTION_MAX);
+            }
+            if budget.portion < PLENTY || self.router.held_bytes() >= PLENTY {
+                portion = budget.portion;
+            }
+        }
+        self.router.set_portion(portion);
     }
 
     /// The account's portion, or `usize::MAX` without a limit.
@@ -39,78 +50,134 @@ impl Gateway {
         let Some(budget) = &mut self.home.budget else { return };
         let router = &self.router;
         let parser = &router.parser;
-        let collected = parser.collected() + router.queued_bytes() + router.held_bytes();
         let input = router.input_bytes() - parser.capacity() + parser.resident();
-        let from_home = self.home_output.as_ref().map_or(0, |queue| queue.owned_bytes());
-        let output = router.held_bytes() + router.out.heap_bytes() + from_home;
-        budget.relayed_copies = (COPIES - 1) * collected;
+        let held = router.held_bytes();
+        budget.merged = (held < budget.portion && !router.is_repeating()).then(|| router.out.len());
         budget.relayed = Holding {
-            total: input + output,
-            collected: USUAL_COPIES * collected,
-            value: USUAL_COPIES * parser.value_bytes(),
-            missing: COPIES * parser.missing(),
+            total: input + held + router.out.heap_bytes(),
+            collected: router.collected_bytes(),
+            missing: parser.missing(),
         };
+    }
+
+    /// Reports the home session's output that the router has not taken.
+    #[inline]
+    pub(super) fn count_home_output(&mut self) {
+        if let Some(budget) = &mut self.home.budget {
+            budget.home_output = self.home_output.as_ref().map_or(0, |queue| queue.owned_bytes());
+        }
     }
 
     /// Whether the connection may read from its client. Behind a round, it reads only a little.
     #[inline]
-    pub(super) fn may_read(&mut self, cx: &Context<'_>) -> bool {
+    pub(super) fn may_read(&mut self) -> bool {
         if self.home.budget.is_none() {
             return true;
         }
+        let size = self.router.parser.collected().saturating_add(self.router.parser.missing());
         if self.router.is_busy() && (!self.home.is_stalled() || self.home.prefers_replies()) {
-            let parser = &self.router.parser;
-            return parser.buffered() + parser.missing() < self.portion().max(SMALL_MAX);
+            return size < (self.portion() / COPIES).max(FREE_MAX);
         }
         // Since the last count, only a read can have added anything.
-        if self.router.parser.collected() > SMALL_MAX / USUAL_COPIES
-            || self.router.parser.missing() > 0
-        {
+        if size > FREE_MAX {
             self.count_relayed();
         }
-        self.home.may_read(cx)
+        // After a read, the parser must first find the announced size.
+        self.home.takes_input()
+            && (self.home.is_input_covered()
+                || (!self.turn.has_read && {
+                    let is_queueing = self.router.queued_bytes() > 0;
+                    self.home.ask_for_input(!is_queueing && is_last_value(&self.router.parser))
+                }))
     }
 
     /// Whether the connection takes output from the link at this index now.
     #[inline]
-    pub(super) fn takes(&mut self, cx: &Context<'_>, at: usize) -> bool {
+    pub(super) fn takes(&mut self, at: usize) -> bool {
         if !self.router.wants(at) {
             return false;
         }
-        let has_room = self.home.budget.is_none() || self.has_room_for(cx, at);
+        let has_room = self.home.budget.is_none() || self.has_room_for(at);
         if !has_room {
             self.router.leave_unread(at, self.now());
         }
         has_room
     }
 
-    fn has_room_for(&mut self, cx: &Context<'_>, at: usize) -> bool {
-        if self.home.pending() >= self.portion() && !self.home.prefers_replies() {
-            return false;
-        }
-        if !self.router.would_hold(at) || self.is_empty_link(at) {
-            return true;
-        }
-        self.count_relayed();
-        !(at == HOME && self.postpones_home()) && self.home.may_collect(cx, self.has_precedence(at))
+    /// Whether the client must read before the connection takes further replies.
+    #[inline]
+    pub(super) fn has_full_socket(&self) -> bool {
+        self.home.pending() >= self.portion() || self.home.is_backed_up()
     }
 
-    /// Whether the home session's large reply must follow those of other nodes. Otherwise this node
-    /// could fill up with halves of replies, while another node is full of their other halves.
-    pub(super) fn postpones_home(&self) -> bool {
-        self.router.awaits_other_node()
+    fn has_room_for(&mut self, at: usize) -> bool {
+        if self.has_full_socket() && !self.home.prefers_replies() {
+            return false;
+        }
+        !self.router.would_hold(at) || self.is_empty_link(at) || self.hold_more()
+    }
+
+    /// Extends the grant for the replies that the router holds. It never waits with them: it
+    /// measures reads instead, and overdraws for other requests. False if it closes the connection.
+    #[cold]
+    fn hold_more(&mut self) -> bool {
+        self.count_relayed();
+        let held = self.router.held_bytes();
+        let demand = Demand::new(held, COPIES, false);
+        // A small reply may overdraw with its copies.
+        let headroom = self.home.headroom().write;
+        let overdraft_max = headroom.saturating_mul(if held <= SMALL_MAX { COPIES } else { 1 });
+        let is_killed = self.home.session.is_killed();
+        let Some(grant) = self.home.forwarding_grant().filter(|_| !is_killed) else { return false };
+        if grant.ask(Part::Reply, demand) {
+            return true;
+        }
+        let granted = grant.part(Part::Reply);
+        let extra = demand.bytes.saturating_sub(granted.bytes);
+        if self.router.measure() {
+            grant.set(Part::Reply, Demand::NONE);
+            self.turn.must_repeat = true;
+        } else if held <= FREE_MAX || extra < overdraft_max {
+            grant.set(Part::Reply, demand.or(granted));
+        } else {
+            self.home.record_closure(Rule::NoRoomForReply, held);
+            self.home.session.deliver(Mail::Kill);
+            return false;
+        }
+        true
+    }
+
+    /// Asks for the memory of the measured reads, and repeats them once it is granted.
+    #[inline]
+    pub(super) fn repeat_if_granted(&mut self) {
+        let Some(size) = self.router.measured() else { return };
+        self.count_relayed();
+        let demand = Demand::new(size.max(1), COPIES, true);
+        if self.home.forwarding_grant().is_none_or(|grant| grant.ask(Part::Reply, demand)) {
+            self.router.repeat();
+        }
     }
 
     /// Called before the task sleeps.
     #[inline]
-    pub(super) fn settle(&mut self, cx: &Context<'_>) {
-        if self.home.budget.is_none() {
-            self.wait = None;
-        } else if self.home.suspended.is_none() {
+    pub(super) fn settle(&mut self, cx: &mut Context<'_>) {
+        if self.home.budget.is_some() && self.home.suspended.is_none() {
             shrink_if_needed(&mut self.router.parser, self.home.waits_for_room());
             self.count_relayed();
-            self.follow_wait(cx);
-            self.home.settle_before_sleep();
+            self.home.settle_before_sleep(cx, &|context| activity(&self.router, context));
         }
     }
+}
+
+/// The state of the requests in progress, if there are any.
+fn activity(router: &Router<Transport>, context: &WorkerContext) -> Option<Activity> {
+    let busy = router.links[HOME + 1..].iter().filter(|link| link.has_parts());
+    let silence = busy.map(|link| context.gateways.trunks.silence(link.node)).max();
+    let silence = Millis(silence.unwrap_or_default().as_millis() as u64);
+    let outage = router.outage_age(context.worker.borrow().clock.time().0);
+    router.is_busy().then_some(match silence.max(outage) {
+        Millis::ZERO if router.is_blocked() => Activity::Moving,
+        Millis::ZERO => Activity::Delayed,
+        silence => Activity::ShardSilent(silence),
+    })
 }

@@ -31,17 +31,14 @@ impl Gateway {
     /// Runs the home session if it can run, and passes its output to the router. Pending while a
     /// script is suspended.
     pub(super) fn run_home(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        let is_postponed = self.home.session.needs_admission() && self.postpones_home();
-        let has_precedence = self.has_precedence(HOME);
         let home = &mut self.home;
         // The router checks permissions with the session's user, which is reloaded only on a run.
         home.runnable |=
             home.context.worker.borrow().server.acl.version() != home.session.client.user_version;
         // A wait must be able to end, because other clients may be queued behind it.
-        let mut may_run =
-            (self.home_output.is_none() && !is_postponed) || home.progress == Progress::Waiting;
+        let mut may_run = self.home_output.is_none() || home.progress == Progress::Waiting;
         let wants_to_run = home.runnable && may_run && !home.is_held_up();
-        may_run &= !wants_to_run || home.may_run(cx, has_precedence);
+        may_run &= !wants_to_run || home.may_run();
         if wants_to_run && may_run {
             if home.progress != Progress::Waiting {
                 home.session.client.set(ClientFlags::BLOCKED, false);
@@ -57,7 +54,7 @@ impl Gateway {
             home.runnable = true;
             self.turn.must_repeat |= may_run;
         }
-        let is_readable = self.read_home(cx);
+        let is_readable = self.read_home();
         let is_closed = self.home.progress == Progress::Closing && self.home_output.is_none();
         if is_closed || !is_readable {
             self.router.fail(HOME, &LinkFailure::Ended, self.now());
@@ -67,7 +64,7 @@ impl Gateway {
 
     /// Passes on as much of the session's output as the router wants. Returns false if the router
     /// cannot read it.
-    fn read_home(&mut self, cx: &Context<'_>) -> bool {
+    fn read_home(&mut self) -> bool {
         let session = &mut self.home.session;
         let has_output =
             !(session.out().is_empty() || session.holds_output() || session.is_killed());
@@ -77,7 +74,7 @@ impl Gateway {
         let now = self.now();
         let mut is_readable = true;
         let piece_max = self.portion().min(PIECE_MAX);
-        let is_wanted = self.takes(cx, HOME);
+        let is_wanted = self.takes(HOME);
         let Gateway { home, router, home_output, turn, .. } = self;
         if has_output {
             let out = home.session.out();
@@ -90,7 +87,7 @@ impl Gateway {
             turn.is_active = true;
         }
         turn.has_skipped_input |= home_output.is_some();
-        while self.home_output.is_some() && self.takes(cx, HOME) {
+        while self.home_output.is_some() && self.takes(HOME) {
             let Gateway { router, home_output, turn, .. } = self;
             let Some(queue) = home_output else { break };
             let len = queue.first().len().min(piece_max);
@@ -102,6 +99,7 @@ impl Gateway {
                 break;
             }
         }
+        self.count_home_output();
         is_readable
     }
 

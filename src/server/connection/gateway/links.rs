@@ -88,7 +88,7 @@ impl Gateway {
     /// notice that they close.
     pub(super) fn read_links(&mut self, cx: &mut Context<'_>) {
         self.each_link(|gateway, at| {
-            let is_wanted = gateway.takes(cx, at);
+            let is_wanted = gateway.takes(at);
             gateway.turn.has_skipped_input |= !is_wanted;
             match &mut gateway.router.links[at].transport {
                 Transport::Open(Wire::Trunk(link), _) if is_wanted => match link.poll_read(cx) {

@@ -8,7 +8,6 @@ mod budget;
 pub(super) mod dial;
 mod home;
 mod links;
-mod precedence;
 mod shared;
 
 use std::future::poll_fn;
@@ -21,7 +20,6 @@ use std::time::Duration;
 use tokio::time::Sleep;
 
 use self::links::Transport;
-use self::precedence::Wait;
 pub(in crate::server) use self::shared::Gateways;
 use super::{Connection, LARGE_OUTPUT, READ_AHEAD_MAX, Relayed, clients_cron, yield_to_others};
 use crate::base::Millis;
@@ -48,8 +46,6 @@ struct Gateway {
     /// Wakes the task at the router's deadline. Without one, it ends the wait of replies for
     /// others.
     timer: Option<(Option<Millis>, Pin<Box<Sleep>>)>,
-    /// Set while the connection holds memory and waits, under a memory limit.
-    wait: Option<Box<Wait>>,
     turn: Turn,
     is_write_postponed: bool,
     /// The connection counts in `gateway_waiting_clients`.
@@ -92,7 +88,6 @@ pub(in crate::server) fn spawn(mut home: Connection) {
         router,
         home_output: None,
         timer: None,
-        wait: None,
         turn: Turn::default(),
         is_write_postponed: false,
         is_waiting: false,
@@ -130,7 +125,7 @@ impl Gateway {
     #[inline]
     fn serve(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         self.turn = Turn::default();
-        let had_full_socket = self.home.pending() >= self.portion();
+        let had_full_socket = self.has_full_socket();
         self.home.read_mail(cx);
         if self.home.context.gateways.is_isolated() || self.read_client(cx).is_none() {
             return Poll::Ready(());
@@ -158,7 +153,7 @@ impl Gateway {
         if self.write_client(cx).is_none() || self.is_over() {
             return Poll::Ready(());
         }
-        self.turn.must_repeat |= had_full_socket && self.home.pending() < self.portion();
+        self.turn.must_repeat |= had_full_socket && !self.has_full_socket();
         match self.turn.needs_another() || (is_paused && !self.home.has_backpressure()) {
             true => yield_to_others(cx),
             false => Poll::Pending,
@@ -184,7 +179,7 @@ impl Gateway {
         self.router.parser.borrow(&mut self.home.context.buffers.borrow_mut());
         // The second read usually finds without a system call that the socket is empty.
         for _ in 0..2 {
-            if !self.may_read(cx) {
+            if !self.may_read() {
                 self.turn.has_skipped_input = true;
                 return Some(());
             }
@@ -214,6 +209,7 @@ impl Gateway {
     fn run(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         for _ in 0..ROUNDS_MAX {
             ready!(self.run_home(cx));
+            self.repeat_if_granted();
             let can_continue = !self.home.session.is_killed() && self.advance();
             self.turn.is_active |= can_continue;
             if !self.write_home() && !can_continue {

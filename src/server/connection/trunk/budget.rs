@@ -1,11 +1,10 @@
 //! A trunk's part in [the memory account](crate::state::account). A trunk never waits for the
 //! account: it charges what has arrived, and asks its peer for a window of one portion.
 
-use std::sync::atomic::Ordering::Relaxed;
-
 use crate::gateway::trunk::Trunk;
 use crate::server::net::{SocketBuffers, Stream};
-use crate::state::account::{ACCOUNT, Charge, SMALL_MAX};
+use crate::server::ticks;
+use crate::state::account::{ACCOUNT, Charge, FREE_MAX};
 
 /// The least size of each of the socket's buffers, which all links share. Their content arrives
 /// even after the window has shrunk.
@@ -15,7 +14,7 @@ const BUFFER_MIN: usize = 256 * 1024;
 pub(super) struct TrunkBudget {
     charge: Charge,
     socket: SocketBuffers,
-    review: u64,
+    tick: u64,
 }
 
 impl TrunkBudget {
@@ -26,9 +25,9 @@ impl TrunkBudget {
             return trunk.set_window(usize::MAX);
         }
         let portion = ACCOUNT.balance().portion();
-        // A change visits all links, so the window grows only once for each review.
-        let review = ACCOUNT.reviews.load(Relaxed);
-        if std::mem::replace(&mut self.review, review) != review || portion < trunk.window() {
+        // A change visits all links, so the window grows only once for each tick.
+        let tick = ticks::number();
+        if std::mem::replace(&mut self.tick, tick) != tick || portion < trunk.window() {
             trunk.set_window(portion);
             self.socket.limit_unsent(stream, portion.max(BUFFER_MIN));
         }
@@ -38,7 +37,7 @@ impl TrunkBudget {
     /// Charges what the trunk holds, unless that is little. Returns whether it has a charge.
     #[inline]
     pub fn settle(&mut self, trunk: &Trunk) -> bool {
-        let is_charged = ACCOUNT.is_on() && trunk.held_bytes() > SMALL_MAX;
+        let is_charged = ACCOUNT.is_on() && trunk.held_bytes() > FREE_MAX;
         self.charge.set(if is_charged { trunk.held_bytes() } else { 0 });
         is_charged
     }

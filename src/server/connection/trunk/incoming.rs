@@ -19,7 +19,7 @@ use crate::server::net::{Socket, Stream};
 use crate::server::ticks;
 use crate::server::workers::Order;
 use crate::spec::{CmdError, CmdResult};
-use crate::state::clients::client::{Admission, Origin};
+use crate::state::clients::client::{Counting, Origin};
 use crate::state::{Client, ClientShared, Server};
 
 /// The interval at which a trunk with links is checked for silence.
@@ -52,7 +52,7 @@ impl IncomingTrunk {
         let Ok(peer) = stream.peer() else { return };
         let server = Arc::clone(&context.worker.borrow().server);
         let worker = server.clients.add_trunk();
-        let origin = Origin { worker, admission: Admission::OnTrunk, ..stream.origin(&peer) };
+        let origin = Origin { worker, counting: Counting::OnTrunk, ..stream.origin(&peer) };
         let source = Source { proved_under: server.settings.load_full(), server, origin };
         if let Ok(socket) = stream.detach() {
             let trunk = Box::new(IncomingTrunk { socket, source });

@@ -59,22 +59,6 @@ impl TrunkLink {
         self.trunk.borrow_mut().abandon(self.id);
     }
 
-    pub fn report_delay(&self) {
-        self.trunk.borrow_mut().report_delay(self.id);
-    }
-
-    pub fn await_reply(&self) {
-        self.trunk.borrow_mut().await_reply(self.id);
-    }
-
-    pub fn is_awaited(&self) -> bool {
-        self.trunk.borrow_mut().is_awaited(self.id)
-    }
-
-    pub fn take_reminder(&self) -> bool {
-        self.trunk.borrow_mut().take_reminder(self.id)
-    }
-
     pub fn has_credit(&self) -> bool {
         self.trunk.borrow_mut().has_credit(self.id)
     }

@@ -117,6 +117,13 @@ impl Trunks {
         }
     }
 
+    /// The time for which the node has left a probe unanswered. A probe's first tick is no silence.
+    pub fn silence(&self, node: NodeId) -> Duration {
+        let open = self.open.borrow();
+        let ticks = open.iter().filter(|it| it.node.id == node).map(|it| it.probe_ticks.get());
+        TICK * ticks.max().unwrap_or(0).saturating_sub(1)
+    }
+
     /// The trunk that takes new links to the node.
     fn find(&self, context: &WorkerContext, node: &ViewNode) -> Option<Rc<Outgoing>> {
         let open = self.open.borrow();

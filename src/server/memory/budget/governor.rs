@@ -65,6 +65,15 @@ impl Observation {
         (self.room() + charged).max(2 * self.held_min())
     }
 
+    /// The size up to which a request is served even without room. Refusing it would not help if
+    /// other processes have that room, or if the limit only throttles. `in_sockets` is an upper
+    /// estimate of the clients' part in `others`.
+    pub fn assured(&self, in_sockets: u64) -> u64 {
+        let taken = self.others.saturating_sub(2 * in_sockets);
+        let taken = if self.room() <= 2 * self.held_min() { taken } else { 0 };
+        taken.max(self.to_hard_limit).max(2 * self.held_min())
+    }
+
     /// The least memory for which a holder is dropped.
     pub fn held_min(&self) -> u64 {
         self.limit / HELD_MIN

@@ -2,7 +2,7 @@
 //! file measures. [`clients`] applies the result to clients' buffers, and [`governor`] to what
 //! snapshots and the replication log hold.
 //!
-//! The thread polls while memory grows, is tight, or connections need reviews. Otherwise it sleeps
+//! The thread polls while memory grows, is tight, or requests wait for it. Otherwise it sleeps
 //! for a second, or until [`GROWTH`] has advanced by a small part of the room. Without a limit, it
 //! sleeps until the settings change.
 
@@ -17,7 +17,7 @@ use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use self::clients::{ClientBudget, REVIEW_INTERVAL};
+use self::clients::ClientBudget;
 use self::governor::{Governor, Observation, Verdict};
 pub(in crate::server) use self::load::{LoadBudget, StreamBudget};
 use super::cgroup::Usage;
@@ -35,6 +35,7 @@ use crate::state::{ClientFlags, ClientShared, Mail, Server};
 /// The interval between steps while memory grows or is tight, and otherwise while the thread polls.
 const BUSY_INTERVAL: Duration = Duration::from_millis(5);
 const IDLE_INTERVAL: Duration = Duration::from_millis(25);
+const INTERVAL_MAX: Millis = Millis(100);
 /// They are divided by this near the limit, which writes can reach within milliseconds.
 const NEAR_DIVISOR: u32 = 2;
 const NEAR_BYTES: u64 = 64 << 20;
@@ -133,15 +134,17 @@ impl Driver {
         let Some(limit) = self.server.settings.load().memory_base.budget_limit else {
             self.pace_writers(&Verdict::default(), elapsed, &Observation::default());
             self.report(&Observation::default());
-            ClientBudget::turn_off(&self.server, now);
+            ClientBudget::turn_off(&self.server);
             return None;
         };
+        let filled = ACCOUNT.filled();
         let mut seen = self.observe(now, limit);
-        if seen.room() < seen.held.max(limit / 8) && self.purge(now, &seen) {
+        let lacks_room = seen.room() < seen.held.max(limit / 8) || ACCOUNT.waiting() > 0;
+        if lacks_room && self.purge(now, &seen) {
             seen = self.observe(now, limit);
         }
         self.report(&seen);
-        self.clients.step(&self.server, now, &seen, ACCOUNT.filled() as u64);
+        self.clients.step(&self.server, now, &seen, filled.min(ACCOUNT.filled()) as u64);
         let verdict = self.governor.step(now, &seen);
         let has_dropped = verdict.write_rate.is_some() && self.drop_stuck_replicas(&seen);
         self.pace_writers(&verdict, elapsed, &seen);
@@ -159,9 +162,9 @@ impl Driver {
         let is_pacing = self.slows_writers || !ACCOUNT.balance().is_ample();
         let is_refusing = ACCOUNT.refuses_clients.load(Relaxed);
         if !is_pacing && !is_refusing && counted.max(measured) < allowance {
-            // Arm the counter first: a connection that needs a review from now on ends the sleep.
+            // Arm the counter first: a request that waits from now on ends the sleep.
             GROWTH.wake_at(growth + allowance);
-            if !ClientBudget::needs_reviews(&self.server) {
+            if ACCOUNT.waiting() == 0 {
                 return SLEEP_MAX;
             }
             GROWTH.disarm();
@@ -169,7 +172,7 @@ impl Driver {
         let has_grown = measured > 0;
         let safe = Millis(if is_pacing { 0 } else { seen.room() / GROWTH_PER_MILLISECOND_MAX });
         let interval = if has_grown || is_pacing { BUSY_INTERVAL } else { IDLE_INTERVAL };
-        let interval = interval.max(safe.min(REVIEW_INTERVAL).to_duration());
+        let interval = interval.max(safe.min(INTERVAL_MAX).to_duration());
         if seen.room() < NEAR_BYTES { interval / NEAR_DIVISOR } else { interval }
     }
 

@@ -6,6 +6,7 @@ mod group;
 mod mounts;
 mod usage;
 
+use std::path::Path;
 use std::sync::Arc;
 
 use self::group::Group;
@@ -18,6 +19,8 @@ use crate::state::Server;
 /// The watcher of the cgroup memory limit.
 pub(in crate::server) struct MemoryLimit {
     groups: Vec<Group>,
+    /// The value of `container-memory-limit`.
+    declared: Option<u64>,
     system: u64,
     /// The limit and `maxmemory` that were last checked for a warning.
     checked: Option<(Option<u64>, u64)>,
@@ -30,7 +33,9 @@ impl MemoryLimit {
             tracing::warn!(dir = %dir.display(), "cgroup-dir is not a directory");
         }
         let mut limit = MemoryLimit::of(mounts::groups(settings), *resources::SYSTEM_BYTES);
+        limit.declared = Some(settings.container_memory_limit).filter(|&bytes| bytes > 0);
         settings.set_memory_limits(limit.hard(), limit.lowest(), limit.system);
+        limit.explain_percentage(settings);
         limit.warn(settings);
         limit
     }
@@ -40,7 +45,7 @@ impl MemoryLimit {
             tracing::warn!(file = %file.display(), "ignoring an invalid cgroup memory limit");
         }
         groups.iter_mut().for_each(Group::read_inherited_limit);
-        MemoryLimit { groups, system, checked: None }
+        MemoryLimit { groups, declared: None, system, checked: None }
     }
 
     /// Follows changes of the limit. The control loop calls this ten times a second.
@@ -69,11 +74,35 @@ impl MemoryLimit {
     }
 
     fn hard(&self) -> Option<u64> {
-        self.groups.iter().filter_map(Group::hard_limit).min()
+        self.groups.iter().filter_map(Group::hard_limit).chain(self.declared).min()
     }
 
     fn lowest(&self) -> Option<u64> {
-        self.groups.iter().filter_map(Group::lowest_limit).min()
+        self.groups.iter().filter_map(Group::lowest_limit).chain(self.declared).min()
+    }
+
+    /// Logs what a relative `maxmemory` refers to.
+    fn explain_percentage(&self, settings: &Settings) {
+        let percent @ 1.. = settings.memory_base.percent else { return };
+        let limit = self.lowest().filter(|&limit| self.system == 0 || limit <= self.system);
+        let base = match limit {
+            None => "the machine's memory",
+            Some(_) if limit == self.declared => "container-memory-limit",
+            Some(_) => "the cgroup memory limit",
+        };
+        let maxmemory = settings.maxmemory;
+        tracing::info!(
+            maxmemory,
+            of = limit.unwrap_or(self.system),
+            "maxmemory is {percent}% of {base}"
+        );
+        if self.lowest().is_none() && is_in_container() {
+            tracing::warn!(
+                maxmemory,
+                "this container shows no memory limit, so maxmemory refers to the whole machine; \
+                 if it has a limit, declare it with `container-memory-limit`"
+            );
+        }
     }
 
     /// Warns if `maxmemory` does not protect the process, once for each pair of values.
@@ -101,6 +130,19 @@ impl MemoryLimit {
             _ => {}
         }
     }
+}
+
+/// Whether the process shows a sign of Docker, Podman, systemd-nspawn, Kubernetes or ECS.
+fn is_in_container() -> bool {
+    let variables = [
+        "container",
+        "KUBERNETES_SERVICE_HOST",
+        "ECS_CONTAINER_METADATA_URI",
+        "ECS_CONTAINER_METADATA_URI_V4",
+    ];
+    std::process::id() == 1
+        || variables.iter().any(|name| std::env::var_os(name).is_some())
+        || ["/.dockerenv", "/run/.containerenv"].iter().any(|file| Path::new(file).exists())
 }
 
 #[cfg(test)]

@@ -35,10 +35,14 @@ pub(in crate::server) struct SocketBuffers {
     /// The limits that have been set, or zero.
     send_limit: usize,
     receive_limit: usize,
+    /// The size that the kernel has given the receive buffer for that limit, or zero.
+    receive_size: usize,
     /// The largest size of the receive buffer before a limit. Every window has fitted into it.
     receive_max: usize,
     /// The number of dropped segments at the latest check for new ones.
     drops: u32,
+    /// A lowered limit has made the kernel drop segments, so the peer may be backing off.
+    pub has_dropped: bool,
     /// What `unread` may reach in the enlarged buffer, or zero.
     unread_expected: usize,
 }
@@ -131,7 +135,7 @@ impl SocketBuffers {
             // KiB.
             let has_huge_segments = socket.tcp_mss().is_ok_and(|it| it as usize > RECEIVE_MIN / 4);
             let size = if has_huge_segments { limit.max(2 * RECEIVE_DEFAULT) } else { limit };
-            stream.set_receive_buffer(size);
+            self.receive_size = stream.set_receive_buffer(size);
         }
     }
 
@@ -141,15 +145,18 @@ impl SocketBuffers {
     /// Later reads restore the limit.
     #[cold]
     pub fn make_room_for_retransmissions(&mut self, stream: &Stream, spare: usize) {
-        if self.unread == 0 || self.receive_max <= self.receive_limit || spare < RECEIVE_STEP {
+        if self.unread == 0 || self.receive_max <= self.receive_size {
             return;
         }
         let usage = receive_usage(stream.options().as_fd());
         let size = (usage.used + RECEIVE_STEP).min(self.receive_max);
-        if std::mem::replace(&mut self.drops, usage.drops) != usage.drops && size > usage.size {
+        self.has_dropped = usage.drops > 0;
+        let has_new_drops =
+            spare >= RECEIVE_STEP && std::mem::replace(&mut self.drops, usage.drops) != usage.drops;
+        if has_new_drops && size > usage.size {
             self.receive_limit = size;
-            self.unread_expected = self.unread + size.saturating_sub(usage.used);
-            stream.set_receive_buffer(size);
+            self.receive_size = stream.set_receive_buffer(size);
+            self.unread_expected = self.unread + self.receive_size.saturating_sub(usage.used);
         }
     }
 
@@ -161,9 +168,11 @@ impl SocketBuffers {
 }
 
 impl Stream {
-    fn set_receive_buffer(&self, size: usize) {
+    /// Returns the new size, which Linux caps at twice `net.core.rmem_max`.
+    fn set_receive_buffer(&self, size: usize) -> usize {
         // Linux doubles the value.
         drop(self.options().set_recv_buffer_size(size.min(1 << 30) / 2));
+        self.options().recv_buffer_size().unwrap_or(size)
     }
 
     /// Ready if the kernel reports the socket as writable. The runtime alone would assume that

@@ -94,3 +94,12 @@ async fn buffer_keeps_its_limit_if_nothing_is_dropped() {
         pair.buffers.unread > 0
     });
 }
+
+#[tokio::test]
+async fn size_above_the_kernels_cap_is_read_back() {
+    let mut pair = Pair::with_lowered_limit();
+    for limit in [LARGE, 1 << 30] {
+        pair.buffers.note_read(&pair.server, limit, limit);
+        assert_eq!(pair.review(0), pair.buffers.receive_size);
+    }
+}

@@ -13,7 +13,7 @@ use std::sync::atomic::Ordering;
 pub use eviction_notices::EvictionNotices;
 pub use flags::ClientFlags;
 pub use mail::Mail;
-pub use shared::{Admission, ClientDetails, ClientShared, Origin};
+pub use shared::{ClientDetails, ClientShared, Counting, Origin};
 
 use super::pubsub::{SubscriptionKind, Subscriptions};
 use super::transaction::Transaction;

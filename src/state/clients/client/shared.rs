@@ -33,7 +33,7 @@ pub struct ClientShared {
     /// The other end is on this machine.
     pub loopback: bool,
     pub tls: bool,
-    pub admission: Admission,
+    pub counting: Counting,
     pub created: Millis,
     pub last_active: AtomicU64,
     /// Number of the latest command in the command table.
@@ -45,10 +45,8 @@ pub struct ClientShared {
     pub output_chunks: AtomicU64,
     /// The connection's charge to the memory account, or zero if it needs no review.
     pub charged: AtomicU64,
-    /// The number of consecutive reviews for which the client has left its data unread or unsent.
-    pub stalled_reviews: AtomicU32,
-    /// The latest review has found that the client waits for room, here or on its gateway.
-    pub is_delayed: AtomicBool,
+    /// The latest review has found that the client leaves its data unread or unsent.
+    pub is_stalled: AtomicBool,
     /// Requests queued since MULTI, and their bytes.
     pub queued: AtomicU64,
     pub queued_bytes: AtomicU64,
@@ -95,12 +93,12 @@ pub struct Origin {
     pub tls: bool,
     /// The other end is on this machine.
     pub loopback: bool,
-    pub admission: Admission,
+    pub counting: Counting,
 }
 
 /// How a connection relates to `maxclients`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Admission {
+pub enum Counting {
     /// It is one of the `maxclients`.
     Regular,
     /// It has found the node full or in protected mode, and may stay only if it is another node's.
@@ -122,7 +120,7 @@ impl Origin {
             unix_socket: false,
             tls: false,
             loopback: true,
-            admission: Admission::Regular,
+            counting: Counting::Regular,
         }
     }
 }
@@ -166,7 +164,7 @@ impl ClientShared {
             worker: AtomicUsize::new(origin.worker),
             loopback: origin.loopback,
             tls: origin.tls,
-            admission: origin.admission,
+            counting: origin.counting,
             created: now,
             last_active: AtomicU64::new(now.0),
             last_command: AtomicU32::new(u32::MAX),
@@ -176,8 +174,7 @@ impl ClientShared {
             output_bytes: AtomicU64::new(0),
             output_chunks: AtomicU64::new(0),
             charged: AtomicU64::new(0),
-            stalled_reviews: AtomicU32::new(0),
-            is_delayed: AtomicBool::new(false),
+            is_stalled: AtomicBool::new(false),
             queued: AtomicU64::new(0),
             queued_bytes: AtomicU64::new(0),
             watched: AtomicU32::new(0),
