@@ -72,6 +72,20 @@ fn lines(settings: &Settings) -> Vec<Vec<u8>> {
     })
 }
 
+/// Makes the row for `container-memory-limit` refuse a number of megabytes without its unit, which
+/// is how ECS states a limit.
+pub(super) const fn plausible_limit(row: Setting) -> Setting {
+    Setting { read: read_limit, ..row }
+}
+
+fn read_limit(settings: &mut Settings, args: &[&[u8]], source: Source) -> Result<(), ValueError> {
+    settings.container_memory_limit = match Memory::ANY.read(args, &0_u64, source)? {
+        0 => 0,
+        _ => Memory(1 << 20..=u64::MAX).read(args, &0, source)?,
+    };
+    Ok(())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -82,6 +96,14 @@ mod tests {
         settings.set(&[(b"maxmemory", value.as_bytes())], Caller::Local).expect("a valid value");
         settings.set_memory_limits(None, budget_limit, system);
         settings.maxmemory
+    }
+
+    #[test]
+    fn declared_limit_is_zero_or_at_least_a_megabyte() {
+        for (text, is_valid) in [("0", true), ("512", false), ("1048575", false), ("1mb", true)] {
+            let result = read_limit(&mut Settings::default(), &[text.as_bytes()], Source::File);
+            assert_eq!(result.is_ok(), is_valid, "{text}");
+        }
     }
 
     #[test]

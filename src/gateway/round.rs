@@ -143,15 +143,16 @@ pub(super) enum Kind {
 }
 
 /// The stage of a round whose replies may lack memory: see `Router::measure`.
-#[derive(Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Run {
     #[default]
     First,
-    /// The replies are discarded. These are their sizes, by request.
-    Measuring(Box<[usize]>),
-    /// The second run has yet to be sent.
+    /// Replies are discarded. Once none is in flight, the oldest request waits for its grant.
+    Measuring,
+    /// That request has its grant, and has yet to be sent.
     Granted,
-    Second,
+    /// The request with this index runs again. The later ones are unsent.
+    Second(usize),
 }
 
 #[derive(Debug)]
@@ -188,6 +189,8 @@ pub(super) struct Round {
     /// A part of that request has replied OK. Optional parts count too.
     has_changed_node: bool,
     pub run: Run,
+    /// The sizes of the discarded replies, by request.
+    sizes: Box<[usize]>,
     requests: Vec<Request>,
     pub parts: Vec<Part>,
     /// The number of requests whose replies are written.
@@ -413,7 +416,8 @@ impl Round {
 
     /// Discards the replies that are held, and makes their parts unsent.
     pub fn begin_measuring(&mut self) {
-        self.run = Run::Measuring(self.requests.iter().map(|request| request.held).collect());
+        self.run = Run::Measuring;
+        self.sizes = self.requests.iter().map(|request| request.held).collect();
         for part in &mut self.parts {
             if let State::Answered(reply) = &part.state {
                 let request = &mut self.requests[part.request];
@@ -427,24 +431,26 @@ impl Round {
 
     #[inline]
     pub fn is_measuring(&self) -> bool {
-        matches!(self.run, Run::Measuring(_))
+        self.run == Run::Measuring
     }
 
     /// Counts bytes of a part's reply, if it is being measured.
     pub fn count_discarded(&mut self, index: Option<usize>, bytes: usize) {
-        if let (Run::Measuring(sizes), Some(index)) = (&mut self.run, index)
+        if let Some(index) = index.filter(|_| self.is_measuring())
             && let Some(part) = self.parts.get(index)
         {
-            sizes[part.request] += bytes;
+            self.sizes[part.request] += bytes;
         }
     }
 
-    /// The size of the largest reply that must be merged, once all replies are measured.
+    /// The bytes that the oldest request must merge, if it waits for its grant.
+    #[inline]
     pub fn measured(&self) -> Option<usize> {
-        let Run::Measuring(sizes) = &self.run else { return None };
-        let unanswered = self.requests.iter().zip(sizes).skip(self.written);
-        let merged = unanswered.filter(|(request, _)| !matches!(request.reply, Reply::Relayed));
-        (self.in_flight == 0).then(|| merged.map(|(_, &size)| size).max().unwrap_or(0))
+        if !self.is_measuring() || self.in_flight > 0 {
+            return None;
+        }
+        let is_relayed = matches!(self.requests.get(self.written)?.reply, Reply::Relayed);
+        Some(if is_relayed { 0 } else { self.sizes[self.written] })
     }
 
     /// Makes this round's WAIT report at most `acks` replicas.

@@ -267,6 +267,12 @@ fn merged_reads_run_one_at_a_time_unless_they_exceed_the_room() {
     let mget = |pairs| encode(&[vec!["MGET"], ["{a}value", "{b}value"].repeat(pairs)].concat());
     let port = cache.ports()[2];
     exchange(&mut connect(port, 12), &mget(5), &[Value::Array(vec![bulk(&value()); 10])]);
+    let pipeline = [mget(1), encode(&["STRLEN", "{b}small"])].concat().repeat(10);
+    let replies = vec![[Value::Array(vec![bulk(&value()); 2]), Value::Int(16_000)]; 10].concat();
+    exchange(&mut connect(port, 12), &pipeline, &replies);
+    // A write keeps the reads before it from being repeated.
+    let pipeline = [mget(1), encode(&["APPEND", "{b}small", ""])].concat().repeat(10);
+    exchange(&mut connect(port, 20), &pipeline, &replies);
     let mut client = Client::connect(port);
     client.send(&mget(30)).expect("sent");
     assert!(client.is_closed_after_draining());

@@ -63,12 +63,13 @@ macro_rules! memory {
             maxmemory: u64 = 0, Memory::ANY, AtRuntime => $crate::config::maxmemory::or_percent;
 
             /// The container's memory limit, for platforms that hide it from the process, as ECS
-            /// and Fargate can hide a task's limit. Zero declares none.
+            /// and Fargate can hide a task's limit. Zero declares none. Otherwise the least is
+            /// `1mb`.
             ///
             /// The node treats it like a cgroup's limit, and the lower of the two applies. It
             /// compares this limit with its own resident size, so subtract what other processes in
             /// the task need.
-            container_memory_limit: u64 = 0, Memory::ANY, AtStart + OURS;
+            container_memory_limit: u64 = 0, Memory::ANY, AtStart + OURS => $crate::config::maxmemory::plausible_limit;
 
             /// The directory in which to look for the cgroup memory limit, in place of
             /// `/sys/fs/cgroup`. If it is empty, the node finds the cgroup mounts itself.

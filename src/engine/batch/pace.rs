@@ -51,7 +51,7 @@ impl Measurement {
 
     #[cold]
     fn end_large(self, cx: &mut Ctx<'_>, command: &Registered, mark: Mark, output_max: usize) {
-        let is_sent = !cx.client.is_muted() && cx.out.measured() <= output_max;
+        let is_sent = !cx.client.is_muted() && cx.out.measured() < output_max;
         let Some(pace) = cx.client.pace.as_mut().filter(|_| is_sent) else { return };
         let size = cx.out.measured().saturating_sub(self.copied);
         if !cx.out.is_over_limit() {

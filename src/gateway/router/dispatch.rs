@@ -13,7 +13,7 @@ use crate::cluster::view::ViewNode;
 use crate::gateway::Context;
 use crate::gateway::link::{Hints, Link};
 use crate::gateway::retry::{Cause, Decision, Redirect, Refusal, Retry, Situation};
-use crate::gateway::round::{Kind, Round, State, Target, least};
+use crate::gateway::round::{Kind, Round, Run, State, Target, least};
 use crate::resp::Encoder;
 use crate::script::Sha;
 
@@ -192,7 +192,7 @@ impl<T: Default> Router<T> {
         let mut range = self.round.oldest_parts();
         let began = self.round.began;
         let first_unsent = self.round.next_unsent(range.clone()).expect("the round is stalled");
-        if self.round.in_flight() == 0 {
+        if self.round.in_flight() == 0 && self.round.run == Run::First {
             range.end = self.round.parts.len();
         }
         let now = cx.now;

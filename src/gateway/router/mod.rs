@@ -283,14 +283,8 @@ impl<T: Default> Router<T> {
             && match (self.is_busy(), self.round.probe_end) {
                 (false, _) => self.begin_round(cx),
                 (true, Some(_)) => self.first_attempt(cx),
-                (true, None) => match self.round.run {
-                    Run::First | Run::Second => self.retry(cx),
-                    Run::Measuring(_) => false,
-                    Run::Granted => {
-                        self.round.run = Run::Second;
-                        self.first_attempt(cx)
-                    }
-                },
+                (true, None) if self.round.run == Run::First => self.retry(cx),
+                (true, None) => self.continue_repetition(cx),
             };
         self.round.write_replies(&mut self.out);
         has_acted && (self.round.in_flight() == 0 || self.retry.is_some())

@@ -42,10 +42,14 @@ impl Encoder {
     }
 
     /// What [`Encoder::copied`] would be without the limit. It is too low if a handler has stopped
-    /// at the limit, or has dropped more than 4 GiB.
+    /// at the limit. From 4 GiB of dropped bytes on, it is `usize::MAX`.
     #[must_use]
     pub fn measured(&self) -> usize {
-        self.buf.len() + self.dropped_at.map_or(0, |_| self.dropped as usize - 1)
+        match self.dropped_at {
+            None => self.buf.len(),
+            Some(_) if self.dropped == u32::MAX => usize::MAX,
+            Some(_) => self.buf.len() - 1 + self.dropped as usize,
+        }
     }
 
     /// Gives the buffer room for exactly `bytes` more. Doubling a large buffer would waste memory.
@@ -89,6 +93,14 @@ mod tests {
         let mut out = Encoder::default();
         out.set_limit(bytes);
         out
+    }
+
+    #[test]
+    fn size_that_cannot_be_counted_exceeds_every_limit() {
+        for (len, measured) in [(4_000_000_000, 4_000_000_015), (1 << 32, usize::MAX)] {
+            let mut out = limited(0);
+            assert!(!out.fits(len) && out.measured() == measured);
+        }
     }
 
     #[test]

@@ -62,7 +62,7 @@ impl Budget {
 
     /// The grant for the replies that go to the client's socket.
     #[inline]
-    pub(super) fn reply_bytes(&self) -> usize {
+    pub fn reply_bytes(&self) -> usize {
         self.grants.as_ref().map_or(0, |it| it.sides[self.side as usize].part(Part::Reply).bytes)
     }
 
@@ -109,12 +109,17 @@ impl Connection {
     #[inline]
     pub(in crate::server::connection) fn may_read(&mut self) -> bool {
         self.budget.is_none()
-            || (self.takes_input()
-                && (self.is_input_covered() || {
-                    let is_queueing = self.session.client.flags.contains(ClientFlags::MULTI);
-                    let is_final = !is_queueing && is_last_value(self.session.parser());
-                    self.ask_for_input(is_final)
-                }))
+            || (self.takes_input() && (self.is_input_covered() || self.ask_for_own_input()))
+    }
+
+    /// Reading ahead of a request that waits is worth no grant, except to notice that a blocked
+    /// client has left.
+    #[cold]
+    fn ask_for_own_input(&mut self) -> bool {
+        let flags = self.session.client.flags;
+        let is_final = !flags.contains(ClientFlags::MULTI) && is_last_value(self.session.parser());
+        (self.progress != Progress::Waiting || flags.contains(ClientFlags::UNBLOCKABLE))
+            && self.ask_for_input(is_final)
     }
 
     #[inline]
@@ -168,7 +173,8 @@ impl Connection {
         }
         let mut headroom = self.headroom();
         if is_second_run {
-            headroom.read = headroom.write.max(FREE_MAX).saturating_add(wanted);
+            // The value may have grown, and some handlers stop counting at the limit.
+            headroom.read = headroom.write.max(wanted).saturating_add(wanted);
         }
         let client = &mut self.session.client;
         client.pace = (!client.carries_dataset()).then(|| Pace::new(ACCOUNT.balance(), headroom));
@@ -176,7 +182,7 @@ impl Connection {
     }
 
     #[inline]
-    pub(in crate::server::connection) fn headroom(&self) -> Headroom {
+    fn headroom(&self) -> Headroom {
         match self.session.client.flags.contains(ClientFlags::NO_EVICT) {
             true => Headroom { write: usize::MAX, ..ACCOUNT.headroom() },
             false => ACCOUNT.headroom(),
@@ -237,6 +243,7 @@ impl Connection {
             }
         }
         if let Some(merged) = merged {
+            forwarding.cancel(Part::Reply);
             let held = forwarding.part(Part::Reply);
             let rest = Demand { bytes: held.bytes.min(merged + backlog), ..held };
             if merged + pending <= pushed {

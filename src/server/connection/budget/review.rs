@@ -156,7 +156,9 @@ impl Connection {
         };
         let has_input = budget.socket.unread + self.endpoint.unread() > 0;
         let is_blocked = self.session.client.flags.contains(ClientFlags::UNBLOCKABLE);
-        if waits_to_write || reviews.backoff > Millis::ZERO {
+        if let Some(silent @ Activity::ShardSilent(_)) = forwarded.filter(|_| !has_output) {
+            silent
+        } else if waits_to_write {
             Activity::Delayed
         } else if moved != before || is_blocked {
             Activity::Moving
@@ -166,6 +168,8 @@ impl Connection {
             activity
         } else if is_waiting || has_input || self.progress != Progress::NeedsInput {
             Activity::Delayed
+        } else if reviews.backoff > Millis::ZERO {
+            Activity::Moving
         } else {
             Activity::Stalled
         }

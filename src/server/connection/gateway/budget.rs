@@ -11,8 +11,7 @@ use crate::base::Millis;
 use crate::gateway::{HOME, Router};
 use crate::server::connection::WorkerContext;
 use crate::server::connection::budget::{COPIES, is_last_value, shrink_if_needed};
-use crate::state::Mail;
-use crate::state::account::{Activity, Demand, FREE_MAX, Holding, Part, Rule, SMALL_MAX, Side};
+use crate::state::account::{Activity, Demand, FREE_MAX, Holding, Part, Quota, SMALL_MAX, Side};
 
 /// From this portion on, the router buffers whole frames, which is faster.
 const PLENTY: usize = 4 << 20;
@@ -52,7 +51,11 @@ impl Gateway {
         let parser = &router.parser;
         let input = router.input_bytes() - parser.capacity() + parser.resident();
         let held = router.held_bytes();
-        budget.merged = (held < budget.portion && !router.is_repeating()).then(|| router.out.len());
+        let is_merging = match router.measured() {
+            Some(_) => self.awaits_grant,
+            None => held >= budget.portion || router.is_repeating(),
+        };
+        budget.merged = (!is_merging).then(|| router.out.len());
         budget.relayed = Holding {
             total: input + held + router.out.heap_bytes(),
             collected: router.collected_bytes(),
@@ -117,45 +120,50 @@ impl Gateway {
         !self.router.would_hold(at) || self.is_empty_link(at) || self.hold_more()
     }
 
-    /// Extends the grant for the replies that the router holds. It never waits with them: it
-    /// measures reads instead, and overdraws for other requests. False if it closes the connection.
+    /// Extends the grant for the replies that the router holds, or else has it measure them.
+    /// Returns false if they cannot be repeated, so that their rest must wait on the nodes.
     #[cold]
     fn hold_more(&mut self) -> bool {
         self.count_relayed();
         let held = self.router.held_bytes();
-        let demand = Demand::new(held, COPIES, false);
-        // A small reply may overdraw with its copies.
-        let headroom = self.home.headroom().write;
-        let overdraft_max = headroom.saturating_mul(if held <= SMALL_MAX { COPIES } else { 1 });
-        let is_killed = self.home.session.is_killed();
-        let Some(grant) = self.home.forwarding_grant().filter(|_| !is_killed) else { return false };
+        // The small replies of a pipeline stay small, however many of them wait.
+        let is_small = held - self.router.bytes_behind_oldest() <= SMALL_MAX;
+        let quota = if is_small { Quota::Growing } else { Quota::Large };
+        let demand = Demand { quota, bytes: COPIES * held };
+        let Some(grant) = self.home.forwarding_grant() else { return true };
         if grant.ask(Part::Reply, demand) {
             return true;
         }
-        let granted = grant.part(Part::Reply);
-        let extra = demand.bytes.saturating_sub(granted.bytes);
-        if self.router.measure() {
+        let is_measuring = self.router.measure();
+        if is_measuring {
             grant.set(Part::Reply, Demand::NONE);
             self.turn.must_repeat = true;
-        } else if held <= FREE_MAX || extra < overdraft_max {
-            grant.set(Part::Reply, demand.or(granted));
-        } else {
-            self.home.record_closure(Rule::NoRoomForReply, held);
-            self.home.session.deliver(Mail::Kill);
-            return false;
         }
-        true
+        is_measuring
     }
 
-    /// Asks for the memory of the measured reads, and repeats them once it is granted.
+    /// The size of a measured reply for which the connection may ask. The client must first take
+    /// the previous one, whose grant would otherwise be used again and again.
+    #[inline]
+    fn next_measured(&self) -> Option<usize> {
+        self.router.measured().filter(|_| {
+            self.awaits_grant
+                || self.home.prefers_replies()
+                || self.home.budget.as_ref().is_none_or(|budget| budget.reply_bytes() == 0)
+        })
+    }
+
+    /// Asks for the memory of a measured read, and repeats the read once that is granted.
     #[inline]
     pub(super) fn repeat_if_granted(&mut self) {
-        let Some(size) = self.router.measured() else { return };
-        self.count_relayed();
-        let demand = Demand::new(size.max(1), COPIES, true);
-        if self.home.forwarding_grant().is_none_or(|grant| grant.ask(Part::Reply, demand)) {
+        let Some(size) = self.next_measured() else { return };
+        let demand = Demand::new(size, COPIES, true);
+        let grant = self.home.forwarding_grant().filter(|_| size > 0);
+        self.awaits_grant = grant.is_some_and(|grant| !grant.ask(Part::Reply, demand));
+        if !self.awaits_grant {
             self.router.repeat();
         }
+        self.count_relayed();
     }
 
     /// Called before the task sleeps.
@@ -165,6 +173,10 @@ impl Gateway {
             shrink_if_needed(&mut self.router.parser, self.home.waits_for_room());
             self.count_relayed();
             self.home.settle_before_sleep(cx, &|context| activity(&self.router, context));
+            let can_ask = self.next_measured().is_some() && !self.awaits_grant;
+            if can_ask && !self.home.has_backpressure() {
+                cx.waker().wake_by_ref();
+            }
         }
     }
 }

@@ -46,6 +46,8 @@ struct Gateway {
     /// Wakes the task at the router's deadline. Without one, it ends the wait of replies for
     /// others.
     timer: Option<(Option<Millis>, Pin<Box<Sleep>>)>,
+    /// The router's measured request is queued for its grant.
+    awaits_grant: bool,
     turn: Turn,
     is_write_postponed: bool,
     /// The connection counts in `gateway_waiting_clients`.
@@ -88,6 +90,7 @@ pub(in crate::server) fn spawn(mut home: Connection) {
         router,
         home_output: None,
         timer: None,
+        awaits_grant: false,
         turn: Turn::default(),
         is_write_postponed: false,
         is_waiting: false,

@@ -43,7 +43,7 @@ pub(in crate::server::connection) enum Access {
 
 /// The state of the latest attempt to open a trunk to a node, unless it has succeeded.
 enum Dial {
-    Running,
+    Running { since: Instant },
     Failed { at: Instant, reason: String },
     Unsupported { at: Instant },
 }
@@ -117,11 +117,16 @@ impl Trunks {
         }
     }
 
-    /// The time for which the node has left a probe unanswered. A probe's first tick is no silence.
+    /// The time for which the node has left a dial or a probe unanswered. A probe's first tick is
+    /// no silence.
     pub fn silence(&self, node: NodeId) -> Duration {
         let open = self.open.borrow();
         let ticks = open.iter().filter(|it| it.node.id == node).map(|it| it.probe_ticks.get());
-        TICK * ticks.max().unwrap_or(0).saturating_sub(1)
+        let probing = TICK * ticks.max().unwrap_or(0).saturating_sub(1);
+        match self.dials.borrow().get(&node) {
+            Some(Dial::Running { since }) => probing.max(since.elapsed()),
+            _ => probing,
+        }
     }
 
     /// The trunk that takes new links to the node.
@@ -141,7 +146,7 @@ impl Trunks {
     fn dial(&self, context: &Rc<WorkerContext>, node: &ViewNode) -> Poll<Result<Access, String>> {
         let mut dials = self.dials.borrow_mut();
         match dials.get(&node.id) {
-            Some(Dial::Running) => {}
+            Some(Dial::Running { .. }) => {}
             Some(Dial::Failed { at, reason }) if at.elapsed() < REDIAL_PAUSE => {
                 return Poll::Ready(Err(reason.clone()));
             }
@@ -149,7 +154,7 @@ impl Trunks {
                 return Poll::Ready(Ok(Access::Private));
             }
             _ => {
-                dials.insert(node.id, Dial::Running);
+                dials.insert(node.id, Dial::Running { since: Instant::now() });
                 tokio::task::spawn_local(run(Rc::clone(context), node.clone()));
             }
         }
@@ -170,7 +175,7 @@ impl Trunks {
     pub fn tick(&self, layout: &Layout, settings: &Settings, ticks: &Ticks) {
         self.dials
             .borrow_mut()
-            .retain(|&id, it| matches!(it, Dial::Running) || layout.node(id).is_some());
+            .retain(|&id, it| matches!(it, Dial::Running { .. }) || layout.node(id).is_some());
         for outgoing in self.open.borrow().iter() {
             debug_assert!(Rc::strong_count(outgoing) > 1, "an open trunk has a task");
             let mut trunk = outgoing.trunk.borrow_mut();
