@@ -101,7 +101,7 @@ mod tests {
     #[test]
     fn declared_limit_is_zero_or_at_least_a_megabyte() {
         for (text, is_valid) in [("0", true), ("512", false), ("1048575", false), ("1mb", true)] {
-            let result = read_limit(&mut Settings::default(), &[text.as_bytes()], Source::File);
+            let result = read_limit(&mut Settings::default(), &[text.as_bytes()], Source::Runtime);
             assert_eq!(result.is_ok(), is_valid, "{text}");
         }
     }

@@ -69,7 +69,8 @@ macro_rules! memory {
             /// The node treats it like a cgroup's limit, and the lower of the two applies. It
             /// compares this limit with its own resident size, so subtract what other processes in
             /// the task need.
-            container_memory_limit: u64 = 0, Memory::ANY, AtStart + OURS => $crate::config::maxmemory::plausible_limit;
+            container_memory_limit: u64 = 0, Memory::ANY, AtStart + OURS
+                => $crate::config::maxmemory::plausible_limit;
 
             /// The directory in which to look for the cgroup memory limit, in place of
             /// `/sys/fs/cgroup`. If it is empty, the node finds the cgroup mounts itself.
