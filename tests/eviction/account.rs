@@ -141,7 +141,7 @@ fn nodes_do_not_wait_for_each_others_room() {
     let mget = |keys: &[&str]| encode(&[vec!["MGET"], keys.repeat(64)].concat());
     let keys = ["{b}small", "{c}small", "{a}small"];
     let half = &value()[..VALUE_LEN / 2];
-    for case in ["merged", "pipelined", "split"] {
+    for case in ["merged", "before writes", "pipelined", "split"] {
         // Each gateway's clients use both other nodes, in both orders.
         std::thread::scope(|scope| {
             for (at, node) in cache.nodes.iter().enumerate() {
@@ -149,6 +149,10 @@ fn nodes_do_not_wait_for_each_others_room() {
                     let keys = order.map(|offset| keys[(at + offset) % keys.len()]);
                     let (requests, replies) = match case {
                         "merged" => (mget(&keys), vec![pieces(128)]),
+                        "before writes" => {
+                            let pair = [mget(&keys), encode(&["SET", "{b}written", "v"])].concat();
+                            (pair.repeat(2), vec![pieces(128), ok(), pieces(128), ok()])
+                        }
                         "pipelined" => (keys.map(|key| mget(&[key])).concat(), vec![pieces(64); 2]),
                         _ => (encode(&["MSET", keys[0], half, keys[1], half]), vec![ok()]),
                     };

@@ -33,6 +33,8 @@ impl Planner<'_, '_> {
     /// Plans one part for each slot of a request whose arguments are keys, or keys with values.
     pub(super) fn split(&mut self, call: &Call<'_>, merge: Merge) -> CmdResult<Planned> {
         let Pieces { by_slot, reply } = Pieces::of(call, merge)?;
+        self.round.has_bulk_read |=
+            matches!(&reply, Reply::ByKey(keys) if keys.len() >= 2 * by_slot.len());
         let parts = by_slot
             .iter()
             .map(|(slot, args)| (Target::Slot(*slot), Payload::Encoded(encode_command(args))));

@@ -322,6 +322,10 @@ impl<T: Default> Router<T> {
             }
             bytes += batch.wire_len(self.planned);
             self.planned += 1;
+            // A write behind that read would keep it from being measured.
+            if planner.round.has_bulk_read && self.portion != UNLIMITED {
+                break;
+            }
         }
         self.round.request_bytes += bytes as usize;
         // This round may change the links' protocol.

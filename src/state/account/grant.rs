@@ -90,12 +90,15 @@ impl Grant {
         }
     }
 
-    /// Replaces a part, even if its quota has no space. A smaller part finishes a request.
+    /// Replaces a part, even if its quota has no space.
     pub fn set(&mut self, part: Part, demand: Demand) {
         self.cancel(part);
         let before = std::mem::replace(&mut self.parts[part as usize], demand);
         if before != demand {
-            self.update(demand.bytes < before.bytes);
+            // A connection that went to the end of the queue with its other part would keep that
+            // memory from those ahead of it.
+            let is_finished = part == Part::Input && self.part(Part::Reply).bytes == 0;
+            self.update(is_finished && demand.bytes < before.bytes);
         }
     }
 
