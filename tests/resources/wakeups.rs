@@ -55,12 +55,18 @@ fn expect_idle(nodes: &[(&TestServer, &[(&str, u64)])]) {
     });
 }
 
+/// jemalloc has a thread for each arena, which checks for unused pages about once per window.
+fn allocator() -> (&'static str, u64) {
+    let processors = std::thread::available_parallelism().map_or(1, |it| it.get() as u64);
+    ("jemalloc_bg_thd", 4 * processors.max(2))
+}
+
 #[test]
 fn idle_server_wakes_only_its_control_loop() {
     let server = TestServer::start(&["--worker-threads", "4"]);
     let mut client = server.client();
     client.check("SET key value EX 36000 => +OK\nEVAL return(1) 0 => (integer) 1");
-    expect_idle(&[(&server, &[("control", 100)])]);
+    expect_idle(&[(&server, &[("control", 100), allocator()])]);
 }
 
 #[test]
@@ -103,7 +109,7 @@ fn idle_cache_wakes_rarely_as_a_primary_and_as_a_replica() {
     });
     // The control loop also wakes for heartbeats. A worker reads the replica's acknowledgements.
     // Each poll of an autopilot wakes a worker, which later returns its cached memory.
-    let common = [("control", 150), ("budget", 10), ("autopilot", 8), ("jemalloc_bg_thd", 8)];
+    let common = [("control", 150), ("budget", 10), ("autopilot", 8), allocator()];
     expect_idle(&[
         (primary, &[&common[..], &[("workers", 40), ("replication", 2)]].concat()),
         (replica, &[&common[..], &[("workers", 16), ("replication", 12)]].concat()),
