@@ -50,10 +50,12 @@ impl Grant {
         self.part(Part::Input).and(self.part(Part::Reply))
     }
 
-    /// The bytes that the connection holds, or waits for.
+    /// The bytes that the connection holds and waits for.
     #[must_use]
     pub fn claimed_bytes(&self) -> usize {
-        self.held().bytes.max(self.wanted.map_or(0, |(_, demand)| demand.bytes))
+        let lacking =
+            self.wanted.map_or(0, |(part, it)| it.bytes.saturating_sub(self.part(part).bytes));
+        self.held().bytes + lacking
     }
 
     /// The part for which the connection waits.

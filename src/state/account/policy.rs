@@ -430,13 +430,17 @@ impl<T: Clone> Policy<T> {
         }
     }
 
-    /// Closes a waiter for which there will be no room. If the other side has that room, its
-    /// holders first get their time, but not more: they may be waiting for this claim.
+    /// Closes a waiter for which there will be no room. A gateway may wait for sessions' memory,
+    /// because deadlines free it. A session waits for a gateway's only for a time, because that
+    /// gateway may be waiting for the session.
     fn review_waiter(&mut self, id: ClaimId, wanted: Demand, elapsed: Millis) {
         let (quota, side) = (wanted.quota, id.1);
         let claim = &self.claims[&id];
         let is_oldest = self.oldest(quota, side).is_some_and(|(_, oldest)| oldest == id);
-        let is_hopeless = !self.has_room(claim, 0) || (is_oldest && self.is_stuck(quota, side));
+        let of_sessions = self.shares.of(quota, Side::Executing).proceeding;
+        let will_fit = self.has_room(claim, self.granted() - claim.granted.bytes - of_sessions);
+        let is_hopeless =
+            !self.has_room(claim, 0) || (is_oldest && self.is_stuck(quota, side) && !will_fit);
         let on_side = self.shares.of(quota, side).granted.saturating_sub(claim.granted.bytes);
         let wait_max =
             if self.has_room(claim, on_side) { quota.hold_max() } else { TOO_LARGE_AFTER };

@@ -5,10 +5,13 @@ use super::Flaw;
 use super::world::World;
 use crate::base::rng::seeds;
 
+/// Seeds that have found a fault.
+const RECORDED: [u64; 1] = [1_515_251_057_605];
+
 #[test]
 fn invariants_hold_under_overload() {
     let fails = |&seed: &u64| catch_unwind(|| World::new(seed, None).run()).is_err();
-    let failed: Vec<_> = seeds(100).filter(fails).collect();
+    let failed: Vec<_> = seeds(100).chain(RECORDED).filter(fails).collect();
     assert!(failed.is_empty(), "these seeds fail: {failed:?}");
 }
 
