@@ -226,6 +226,7 @@ impl Driver {
         drop(role);
         for client in ids.into_iter().filter_map(|id| server.clients.get(id)) {
             if !client.is_killed() {
+                client.mark_killed();
                 client.post(Mail::Kill);
                 count += 1;
             }
@@ -313,6 +314,7 @@ impl Driver {
                 limit,
                 "memory budget: dropping a replica"
             );
+            client.mark_killed();
             client.post(Mail::Kill);
         }
     }
