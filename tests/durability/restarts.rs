@@ -107,6 +107,11 @@ fn replica_that_is_elected_after_a_power_cut_offers_a_partial_resync() {
 #[ignore = "slow"]
 fn shortened_or_foreign_aof_leaves_a_member_recovering_for_good() {
     let mut cluster = counted(&ALWAYS);
+    // A member that loses a write before its fsync has not acknowledged it, and so stays intact.
+    let mut writer = cluster.shard[cluster.primary().expect("a primary")].client();
+    assert_eq!(writer.run("INCR {b}count").int(), 21);
+    let fsynced = writer.run("WAITAOF 1 2 0");
+    assert_eq!(fsynced.items().iter().map(|count| count.int()).collect::<Vec<_>>(), [1, 2]);
     cluster.shard.iter().for_each(TestServer::pause);
     cluster.shard.iter_mut().for_each(TestServer::kill);
     let [untouched, shortened, foreign] = &mut cluster.shard[..] else { panic!("three nodes") };
