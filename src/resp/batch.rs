@@ -206,6 +206,7 @@ impl Batch {
         self.bigs.append(&mut parts.bigs);
         self.has_assembled = true;
         parts.big_bytes = 0;
+        parts.copied_bytes = 0;
         if parts.spans.capacity() > SPANS_KEPT_MAX {
             parts.spans = Vec::new();
         }
@@ -219,6 +220,8 @@ pub(super) struct Parts {
     spans: Vec<Span>,
     bigs: Vec<Arc<Vec<u8>>>,
     big_bytes: usize,
+    /// The bytes of the big arguments that had arrived whole, and so also remain in the input.
+    pub(super) copied_bytes: usize,
 }
 
 impl Parts {

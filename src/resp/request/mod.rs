@@ -244,11 +244,13 @@ impl Parser {
         earned_capacity(self.big.capacity(), len).saturating_sub(self.big.capacity())
     }
 
-    /// [`Parser::buffered`], and the complete big arguments of the request that is arriving.
+    /// [`Parser::buffered`], and the complete big arguments of the request that is arriving. Each
+    /// byte counts once, so the result does not depend on how the reads have divided the request.
     #[inline]
     #[must_use]
     pub fn collected(&self) -> usize {
-        self.buffered() + self.parts.as_ref().map_or(0, |parts| parts.used_bytes())
+        let Some(parts) = &self.parts else { return self.buffered() };
+        self.buffered() + parts.used_bytes() - parts.copied_bytes
     }
 
     /// The name of the request whose argument is arriving, and the number of arguments after that.
@@ -429,6 +431,7 @@ impl Parser {
             self.input.truncate(from);
             self.outside += len;
         } else {
+            self.parts.get_or_insert_default().copied_bytes += len;
             self.at += len;
         }
     }

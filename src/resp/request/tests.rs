@@ -406,3 +406,15 @@ proptest! {
         prop_assert!(parser.capacity() < 64 * 1024);
     }
 }
+
+#[test]
+fn collected_size_of_a_request_does_not_depend_on_its_reads() {
+    let value = vec![b'v'; BIG_ARG];
+    let request =
+        crate::resp::encode_command(&[b"MSET", &b"a"[..], &value, b"b", &value, b"c", &value]);
+    let collected = |read_len: usize| {
+        let twice = [&request[..], &request[..request.len() - 10]].concat();
+        parse_in_reads(&twice, &Limits::default(), 1, || read_len).1.collected()
+    };
+    assert_eq!([collected(BIG_ARG + 100), collected(usize::MAX)], [collected(1000); 2]);
+}
