@@ -165,7 +165,7 @@ struct Request {
     in_flight: usize,
     /// The bytes of its parts' replies.
     held: usize,
-    /// The pushes that follow its reply.
+    /// The pushes that follow its reply. They stay when a measured reply is discarded.
     pushes: Vec<u8>,
 }
 
@@ -339,13 +339,14 @@ impl Round {
     #[inline(always)]
     pub fn answer(&mut self, index: usize, frame: &[u8], out: &mut Encoder) {
         let Part { request, target, .. } = self.parts[index];
-        let Request { reply, parts, .. } = &self.requests[request];
+        let Request { reply, parts, pushes, .. } = &self.requests[request];
+        let is_relayed = parts.len() == 1 && matches!(reply, Reply::Relayed);
         if matches!(target, Target::Optional(_))
             && !matches!(reply, Reply::Info { .. } | Reply::Answers(_))
         {
             self.note_change(frame);
             self.set(index, State::Skipped);
-        } else if request == self.written && parts.len() == 1 && matches!(reply, Reply::Relayed) {
+        } else if request == self.written && is_relayed && pushes.is_empty() {
             out.raw(frame);
             self.set(index, State::Skipped);
             self.written += 1;
