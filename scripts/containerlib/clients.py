@@ -37,6 +37,8 @@ class Outcome:
 
     failures: list[str] = field(default_factory=list)
     closed: Counter[str] = field(default_factory=Counter)
+    # Those of the closed clients that read and write promptly.
+    prompt_closed: Counter[str] = field(default_factory=Counter)
     # A dead container's address does not answer, so its clients would otherwise wait for their timeout.
     node_died: threading.Event = field(default_factory=threading.Event)
     # The waits beyond the timeout, in seconds. They are only reported while another group progresses.
@@ -178,7 +180,7 @@ class Group:
         if closed := self.count - len(self.streams):
             self.outcome.closed[self.name] += closed
             if not self.may_be_closed and not self.outcome.node_died.is_set():
-                self.outcome.failures.append(f"{closed} of {self.count} {self.name} were disconnected")
+                self.outcome.prompt_closed[self.name] += closed
 
     def drop(self, stream: socket.socket) -> None:
         self.streams.remove(stream)

@@ -18,6 +18,9 @@ SAMPLE_SECONDS = 0.05
 INFO_SECONDS = 1
 QUIET_SECONDS = 0.1
 BUDGET_PREFIX = "memory_budget_"
+# In these workloads a snapshot takes the clients' room, so a node may close prompt clients by these rules.
+SHRINKING_WORKLOADS = ("sync", "aof", "mix")
+OVERLOAD_RULES = ("too-large", "stalled", "shard-stalled", "held-too-long", "near-limit")
 
 
 class Observer:
@@ -29,6 +32,7 @@ class Observer:
         self.peak = Usage()
         self.info: dict[str, str] = {}
         self.log: list[str] = []
+        self.closed_by_rule: Counter[str] = Counter()
         self.stopped = threading.Event()
         self.threads = [outcome.start(node.name, it) for it in (self.sample, self.poll_info)]
 
@@ -61,11 +65,12 @@ class Observer:
         if not self.node.statistics.exists():
             self.outcome.node_died.set()
             self.outcome.failures.insert(0, f"the {self.node.name} DIED: {self.node.wait_for_exit()}")
-        if self.outcome.failures or self.outcome.node_died.is_set():
+        if self.outcome.failures or self.outcome.prompt_closed or self.outcome.node_died.is_set():
             self.log = self.node.log_lines()[-8:]
         if closed := int(self.info.get(f"{BUDGET_PREFIX}closed_clients", 0)):
             rules = re.findall(r"rule=(\S+)", " ".join(self.node.log_lines()))[-closed:]
-            self.log += [f"{count} closed as {rule}" for rule, count in Counter(rules).items()]
+            self.closed_by_rule = Counter(rules)
+            self.log += [f"{count} closed as {rule}" for rule, count in self.closed_by_rule.items()]
 
     def report(self) -> None:
         budget = [f"{name}={value}" for name, value in self.info.items() if name.startswith(BUDGET_PREFIX)]
@@ -110,6 +115,13 @@ class Trial:
                 self.finished.set()
                 quiet.join()
 
+    def check_disconnections(self, workload: str) -> None:
+        rules = OVERLOAD_RULES if workload in SHRINKING_WORKLOADS else ()
+        explained = sum(it.closed_by_rule[rule] for it in self.observers for rule in rules)
+        closed = self.outcome.prompt_closed
+        if closed.total() > explained:
+            self.outcome.failures += [f"{count} {group} were disconnected" for group, count in closed.items()]
+
     def run(self, name: str, workload: "Workload") -> bool:
         """Prints the report, and returns whether the trial passed."""
         primaries = self.cluster.primaries
@@ -121,6 +133,7 @@ class Trial:
         self.outcome.attempt("the workload", partial(self.run_with_quiet_client, workload))
         for observer in self.observers:
             observer.stop()
+        self.check_disconnections(name.split(":")[0])
         passed = not self.outcome.failures and not self.outcome.node_died.is_set()
         closed = ", ".join(f"{count} {group}" for group, count in self.outcome.closed.items())
         print(
