@@ -6,8 +6,8 @@ use crate::resp::scanner::{Malformed, Scanner, StreamScanner};
 #[derive(Debug)]
 pub(super) struct Unbuffered {
     pub scanner: StreamScanner,
-    /// The index of the part that the frame answers. `None` for a push.
-    pub part: Option<usize>,
+    /// The frame answers the link's oldest request, and is no push.
+    pub is_reply: bool,
 }
 
 /// The state of a link's incomplete frame, which is normally buffered until its rest arrives.
@@ -31,11 +31,12 @@ impl Framer {
     ///
     /// # Errors
     /// If these bytes are not RESP.
-    pub fn release(&mut self, part: Option<usize>) -> Result<Vec<u8>, Malformed> {
+    pub fn release(&mut self) -> Result<Vec<u8>, Malformed> {
         let mut scanner = StreamScanner::default();
         scanner.frame_end(&self.partial)?;
         let start = std::mem::take(self).partial;
-        self.unbuffered = Some(Box::new(Unbuffered { scanner, part }));
+        self.unbuffered =
+            Some(Box::new(Unbuffered { scanner, is_reply: !start.starts_with(b">") }));
         Ok(start)
     }
 

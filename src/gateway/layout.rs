@@ -80,8 +80,9 @@ impl Layout {
         nodes.filter(|node| node.is_suspected && !node.failed).map(|node| node.id)
     }
 
-    pub(super) fn has_first_of(&self, other: &Layout) -> bool {
-        other.first().is_some_and(|node| self.is_first(node.id))
+    /// Whether the node is in [`Layout::live`].
+    pub(super) fn is_live(&self, id: NodeId) -> bool {
+        self.live.iter().any(|primary| primary.0 == id)
     }
 
     pub(super) fn has_primary_unknown_to(&self, other: &Layout) -> bool {
@@ -92,10 +93,5 @@ impl Layout {
     /// reach it.
     pub(super) fn is_serving(&self, id: NodeId) -> bool {
         self.is_primary(id) && self.node(id).is_some_and(|node| !node.failed)
-    }
-
-    pub(super) fn has_live_primaries_of(&self, other: &Layout) -> bool {
-        let is_live = |id| self.live.iter().any(|primary| primary.0 == id);
-        self.live.len() == other.live.len() && other.live.iter().all(|primary| is_live(primary.0))
     }
 }

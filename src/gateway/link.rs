@@ -3,9 +3,11 @@
 use std::collections::VecDeque;
 
 use super::framer::Framer;
+use super::outcome::Class;
 use super::reply::ABORTED;
 use super::round::{PROBE, Payload, least};
 use crate::base::{Millis, NodeId};
+use crate::commands::gateway::fence::is_busy;
 use crate::resp::scanner::{self, KILLED, Malformed, REFUSAL};
 use crate::resp::{Batch, Encoder, Proto, encode_command};
 use crate::state::scripting::scripts::CachedScript;
@@ -20,6 +22,8 @@ pub(super) struct Remote {
     /// The number of subscribed channels and patterns.
     pub channels: u32,
     pub shard_channels: u32,
+    /// The node may have missed a change of subscriptions, even if their numbers are right.
+    pub is_outdated: bool,
     /// The client's cache depends on the node's invalidations.
     pub tracks: bool,
     /// The node tracks for the client, or will once it has run the requests in flight.
@@ -58,8 +62,13 @@ pub(super) enum Event<'a> {
     Reply(usize, &'a [u8]),
     Refused(usize, &'a [u8]),
     TrackingBegan,
-    /// The node tracks with other options than the client's, or runs a request without tracking.
-    TrackingFailed,
+    /// The node has taken a request that restores subscriptions.
+    Resubscribed,
+    /// The node has rejected subscriptions that the client relies on, tracks with other options
+    /// than the client's, or runs a request without tracking.
+    StateFailed,
+    /// The node runs no further request of the lost trunks.
+    Revoked,
 }
 
 /// A reply that is expected from the node.
@@ -75,8 +84,13 @@ enum Awaited {
     Tracking {
         is_on: bool,
     },
-    /// The reply to a probe, or to an optional part that was skipped.
-    Late,
+    /// The reply to a request that restores subscriptions.
+    Resubscription,
+    /// The reply to PEER REVOKE. Only another process than the one that named the trunks rejects
+    /// it.
+    Revocation,
+    /// The reply to a probe, or to a part of this class that the router has given up.
+    Late(Class),
     /// The reply to MULTI or to a queued command.
     Queued,
     Part(u32),
@@ -88,6 +102,8 @@ pub(crate) struct Link<T> {
     pub(super) created: Millis,
     /// When the node last sent something, or was probed.
     pub(super) silent_since: Millis,
+    /// The node is silent, so the link takes no requests. See `Router::set_silent`.
+    pub(super) is_silent: bool,
     /// The driver's connection to the node.
     pub transport: T,
     /// The requests that the driver must send.
@@ -116,6 +132,7 @@ impl<T: Default> Link<T> {
             node,
             created,
             silent_since: created,
+            is_silent: false,
             transport: T::default(),
             out: Encoder::default(),
             framer: Framer::default(),
@@ -151,26 +168,30 @@ impl<T: Default> Link<T> {
         }
     }
 
-    /// Records the end of a reply that was not buffered. Returns whether a part still awaited it.
-    pub(super) fn end_reply(&mut self) -> bool {
-        matches!(self.awaited.pop_front(), Some(Awaited::Part(_)))
+    /// Records the end of a reply that was not buffered. Returns the part that still awaits it.
+    pub(super) fn end_reply(&mut self) -> Option<usize> {
+        let part = self.next_part();
+        self.awaited.pop_front();
+        self.failure.clear();
+        part
     }
 
-    /// Stops waiting for the parts that `is_optional` selects, and returns their indexes.
-    pub(super) fn skip_parts(&mut self, is_optional: impl Fn(usize) -> bool) -> Vec<usize> {
-        let skipped: Vec<_> = self.parts().filter(|&index| is_optional(index)).collect();
+    /// Stops waiting for the parts for which `class_of` returns a class. Their replies and refusals
+    /// are discarded.
+    pub(super) fn give_up(&mut self, class_of: impl Fn(usize) -> Option<Class>) {
         for awaited in &mut self.awaited {
-            if matches!(awaited, Awaited::Part(index) if is_optional(*index as usize)) {
-                *awaited = Awaited::Late;
+            if let Awaited::Part(index) = *awaited
+                && let Some(class) = class_of(index as usize)
+            {
+                *awaited = Awaited::Late(class);
             }
         }
-        skipped
     }
 
     /// Asks the node whether it still answers. The link is late until it does.
     pub(super) fn probe(&mut self, now: Millis) {
         self.out.raw(PROBE);
-        self.awaited.push_back(Awaited::Late);
+        self.awaited.push_back(Awaited::Late(Class::Optional));
         self.silent_since = now;
     }
 
@@ -195,19 +216,70 @@ impl<T: Default> Link<T> {
         if frame[0] == REFUSAL && has_parts && self.failure.is_empty() {
             self.failure = frame.to_vec();
         }
-        (self.remote.tracks || (frame[0] != REFUSAL && has_parts)).then_some(Event::TrackingFailed)
+        (self.remote.tracks || (frame[0] != REFUSAL && has_parts)).then_some(Event::StateFailed)
     }
 
     /// Whether the node has yet to answer a probe, or a part that was skipped.
     pub(super) fn is_late(&self) -> bool {
-        self.awaited.iter().any(|awaited| matches!(awaited, Awaited::Late))
+        self.awaited.iter().any(|awaited| matches!(awaited, Awaited::Late(_)))
     }
 
-    /// Gives up on the parts in flight, and returns their indexes.
-    pub(super) fn take_parts(&mut self) -> Vec<usize> {
-        let parts = self.parts().collect();
+    /// Whether the node may still run a write that the router has given up.
+    pub(super) fn has_late_write(&self) -> bool {
+        self.awaited.iter().any(|awaited| matches!(awaited, Awaited::Late(Class::Write)))
+    }
+
+    /// Whether the node's next frame is a reply that the router discards, unless it is a push.
+    pub(super) fn is_next_late(&self) -> bool {
+        matches!(self.awaited.front(), Some(Awaited::Late(_)))
+    }
+
+    pub fn is_silent(&self) -> bool {
+        self.is_silent
+    }
+
+    /// Makes the node refuse the remaining requests of these trunks, before this link's requests.
+    pub(super) fn revoke(&mut self, trunks: &[i64]) {
+        let mut args = vec!["PEER".to_owned(), "REVOKE".to_owned()];
+        args.extend(trunks.iter().map(i64::to_string));
+        self.out.request(args.iter().map(String::as_bytes));
+        self.awaited.push_back(Awaited::Revocation);
+    }
+
+    /// Sends a request that restores subscriptions.
+    pub(super) fn resubscribe(&mut self, command: &str, names: &[&[u8]]) {
+        self.resume();
+        self.out.raw(&encode_command(&[&[command.as_bytes()], names].concat()));
+        self.awaited.push_back(Awaited::Resubscription);
+    }
+
+    pub(super) fn unsubscribe_all(&mut self) {
+        self.remote.is_outdated = false;
+        if self.remote.channels > 0 {
+            self.resubscribe("UNSUBSCRIBE", &[]);
+            self.resubscribe("PUNSUBSCRIBE", &[]);
+        }
+        if self.remote.shard_channels > 0 {
+            self.resubscribe("SUNSUBSCRIBE", &[]);
+        }
+    }
+
+    pub(super) fn is_resubscribing(&self) -> bool {
+        self.awaited.iter().any(|awaited| matches!(awaited, Awaited::Resubscription))
+    }
+
+    #[cold]
+    fn on_resubscription_reply(&mut self, frame: &[u8]) -> Option<Event<'static>> {
+        if frame[0] == REFUSAL || is_busy(&frame[1..]) {
+            self.remote.is_outdated = true;
+            return None;
+        }
+        Some(if frame[0] == b'-' { Event::StateFailed } else { Event::Resubscribed })
+    }
+
+    /// Records that the link delivers no further replies.
+    pub(super) fn end(&mut self) {
         self.awaited.clear();
-        parts
     }
 
     pub(super) fn is_idle(&self) -> bool {
@@ -336,7 +408,12 @@ impl<T: Default> Link<T> {
         match frame[0] {
             b'>' => return Ok(Some(Event::Push(frame))),
             kind if kind == KILLED[0] => return Err(Malformed),
-            kind => self.is_fenced |= kind == REFUSAL,
+            REFUSAL => {
+                self.is_fenced = true;
+                // The fence also stops a CLIENT TRACKING in flight, so it must follow PEER RESUME.
+                self.remote.will_track &= self.remote.tracks;
+            }
+            _ => {}
         }
         match (self.awaited.pop_front().ok_or(Malformed)?, frame[0]) {
             (Awaited::Part(index), kind) if kind != REFUSAL && self.failure.is_empty() => {
@@ -352,7 +429,9 @@ impl<T: Default> Link<T> {
                 self.failure = frame.to_vec();
             }
             (Awaited::Tracking { is_on }, _) => return Ok(self.on_tracking_reply(is_on, frame)),
-            (Awaited::Late, _) => self.failure.clear(),
+            (Awaited::Resubscription, _) => return Ok(self.on_resubscription_reply(frame)),
+            (Awaited::Revocation, _) => return Ok(Some(Event::Revoked)),
+            (Awaited::Late(_), _) => self.failure.clear(),
             (Awaited::Acks, _) => {
                 let acks = scanner::integer(frame).and_then(|it| u32::try_from(it).ok());
                 self.remote.acks = least(self.remote.acks, Some(acks.unwrap_or(0)));

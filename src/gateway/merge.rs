@@ -6,18 +6,25 @@ use std::collections::BTreeMap;
 use bytes::BytesMut;
 
 use crate::commands::gateway::is_internal;
-use crate::resp::scanner::{self, END_OF_PUSHES};
-use crate::resp::{Encoder, ReplyDecoder, Value};
+use crate::resp::{Encoder, ReplyDecoder, Value, scanner};
 use crate::spec::Merge;
 
 pub(super) const UNEXPECTED: &[u8] =
     b"-ERR The shards changed during the request, or their replies differ\r\n";
 
-/// The error to report, if there is one: the first NOACK, because any other error implies that
-/// nothing has changed, or else the first error.
+/// The start of a NOACK that only keeps a library from sending its whole pipeline again.
+pub(super) const NO_EFFECT: &str = "NOACK This request has had no effect";
+
+/// Whether an error leaves open that its part has run.
+pub(super) fn may_have_run(error: &[u8]) -> bool {
+    error.starts_with(b"-NOACK") && !error[1..].starts_with(NO_EFFECT.as_bytes())
+}
+
+/// The error to report, if there is one: the first of a part that may have run, because any other
+/// error implies that nothing has changed, or else the first NOACK or the first error.
 pub(super) fn error(frames: &[Vec<u8>]) -> Option<&Vec<u8>> {
     let errors = frames.iter().filter(|frame| frame[0] == b'-');
-    errors.min_by_key(|error| !error.starts_with(b"-NOACK"))
+    errors.min_by_key(|error| (!may_have_run(error), !error.starts_with(b"-NOACK")))
 }
 
 pub(super) fn merge(how: Merge, frames: &[Vec<u8>], out: &mut Encoder) {
@@ -44,7 +51,6 @@ pub(super) fn merge(how: Merge, frames: &[Vec<u8>], out: &mut Encoder) {
         }
     };
     match chosen {
-        Some(frame) if frame == END_OF_PUSHES => {}
         Some(frame) => out.raw(frame),
         None => out.raw(UNEXPECTED),
     }

@@ -8,9 +8,11 @@
 //! | `round` | the requests in progress, and the order of their replies |
 //! | `reply`, `merge`, `info` | combine the replies of several nodes |
 //! | `retry` | decides when and where to send a refused request again |
+//! | `outcome` | the table of what happens to a request whose node does not answer |
 //! | `outages` | since when each primary has been unavailable |
 //! | `link`, `framer` | the protocol with one node's session |
-//! | `pushes` | subscriptions and invalidations from several nodes |
+//! | `pushes` | messages and invalidations from several nodes |
+//! | `subscriptions` | the client's subscriptions, and their confirmations |
 //! | `tracking` | the options of CLIENT TRACKING, which each link repeats |
 //! | `router` | one connection: it joins the above |
 //! | `trunk` | many links on one socket |
@@ -21,6 +23,7 @@ mod layout;
 mod link;
 mod merge;
 mod outages;
+mod outcome;
 mod plan;
 mod pushes;
 mod reply;
@@ -29,6 +32,7 @@ mod round;
 mod router;
 #[cfg(test)]
 mod simulator;
+mod subscriptions;
 mod tracking;
 pub(crate) mod trunk;
 mod wait_limit;

@@ -52,7 +52,7 @@ impl Outages {
     /// Records that a node has been unavailable from `since` until `now`.
     pub(super) fn confirm(&mut self, node: Option<NodeId>, since: Millis, now: Millis) {
         let outage = self.by_node.entry(node).or_insert(Outage { since, confirmed_at: now });
-        outage.confirmed_at = now;
+        *outage = Outage { since: outage.since.min(since), confirmed_at: now };
     }
 
     /// Records that a node has answered or redirected a request with keys.
@@ -66,6 +66,21 @@ impl Outages {
     /// For how much longer requests may wait for the node.
     pub fn time_left(&self, node: Option<NodeId>, settings: &Settings, now: Millis) -> Millis {
         settings.outage_timeout().since(self.age(node, now))
+    }
+
+    /// Whether requests have stopped waiting for the node.
+    pub(super) fn is_over_time(
+        &self,
+        node: Option<NodeId>,
+        settings: &Settings,
+        now: Millis,
+    ) -> bool {
+        self.time_left(node, settings, now) == Millis::ZERO
+    }
+
+    /// When the node was last found to be unavailable, if it has an outage.
+    pub(super) fn confirmed_at(&self, node: NodeId) -> Option<Millis> {
+        self.by_node.get(&Some(node)).map(|outage| outage.confirmed_at)
     }
 
     /// For how long the node has been unavailable, or zero.

@@ -1,8 +1,4 @@
-//! Pushes: the messages, confirmations and invalidations of several nodes, merged as if they came
-//! from one server.
-//!
-//! Channels and patterns are subscribed on the first primary. Keyspace events stay on the node that
-//! has the key, so a subscription that can match one is also made on the other primaries.
+//! Pushes: the messages and invalidations of several nodes, merged as if they came from one server.
 
 use super::link::Remote;
 use crate::resp::{Encoder, scanner};
@@ -25,36 +21,27 @@ fn is_event(channel: &[u8]) -> bool {
 }
 
 pub(super) enum Push {
-    /// The client gets the same push from the first primary.
+    /// The client gets the same message from the holder of its channels.
     Duplicate,
-    /// A message or confirmation that only this node sends.
     Message,
-    /// A keyspace event from a node other than the first primary.
-    Event,
-    /// The confirmation of SSUBSCRIBE or, if `is_end`, SUNSUBSCRIBE. The frame's last `count_len`
-    /// bytes are the number of shard channels on that node only.
-    ShardChange {
-        count_len: usize,
-        /// The change of that number.
-        change: i64,
-        is_end: bool,
-    },
+    /// The node has changed the link's subscriptions, on request or because a slot has moved.
+    Confirmation,
     /// An invalidation or another notice for a RESP3 client.
     Tracking,
-    /// An invalidation in the form of a message, from a node other than the first primary.
+    /// An invalidation in the form of a message, from a node other than the holder.
     Redirected,
 }
 
 /// Classifies a pub/sub message by its start. `None` for another push, or if the start is too
 /// short.
-pub(super) fn read_message(start: &[u8], is_first: bool) -> Option<Push> {
+pub(super) fn read_message(start: &[u8], is_holder: bool) -> Option<Push> {
     let mut elements = scanner::elements(start).map(scanner::text);
     match elements.next()? {
         b"smessage" => Some(Push::Message),
-        b"message" | b"pmessage" if is_first => Some(Push::Message),
+        b"message" | b"pmessage" if is_holder => Some(Push::Message),
         kind @ (b"message" | b"pmessage") => {
             let channel = elements.nth(usize::from(kind == b"pmessage"))?;
-            let push = if is_event(channel) { Push::Event } else { Push::Duplicate };
+            let push = if is_event(channel) { Push::Message } else { Push::Duplicate };
             (kind == b"pmessage" || channel != INVALIDATIONS).then_some(push)
         }
         _ => None,
@@ -62,8 +49,8 @@ pub(super) fn read_message(start: &[u8], is_first: bool) -> Option<Push> {
 }
 
 /// Classifies a push, and records the number of subscriptions that a confirmation reports.
-pub(super) fn read(frame: &[u8], remote: &mut Remote, is_first: bool) -> Push {
-    if let Some(message) = read_message(frame, is_first) {
+pub(super) fn read(frame: &[u8], remote: &mut Remote, is_holder: bool) -> Push {
+    if let Some(message) = read_message(frame, is_holder) {
         return message;
     }
     let mut elements = scanner::elements(frame);
@@ -78,13 +65,11 @@ pub(super) fn read(frame: &[u8], remote: &mut Remote, is_first: bool) -> Push {
         },
         b"subscribe" | b"psubscribe" | b"unsubscribe" | b"punsubscribe" => {
             remote.channels = count(element(1));
-            if is_first { Push::Message } else { Push::Duplicate }
+            Push::Confirmation
         }
         b"ssubscribe" | b"sunsubscribe" => {
-            let last = element(1);
-            let before = std::mem::replace(&mut remote.shard_channels, count(last));
-            let change = i64::from(remote.shard_channels) - i64::from(before);
-            Push::ShardChange { count_len: last.len(), change, is_end: kind == b"sunsubscribe" }
+            remote.shard_channels = count(element(1));
+            Push::Confirmation
         }
         _ => Push::Tracking,
     }
@@ -104,68 +89,6 @@ pub(super) fn to_resp2(frame: &[u8]) -> Vec<u8> {
         if element.starts_with(b"_") { out.null() } else { out.raw(element) }
     }
     out.into_bytes()
-}
-
-/// The pushes that wait until all nodes have changed the client's subscriptions.
-#[derive(Debug, Default)]
-pub(super) struct Deferred {
-    early: Vec<u8>,
-    shard_changes: Vec<ShardChange>,
-    late: Vec<u8>,
-    bytes: usize,
-}
-
-/// A confirmation of SSUBSCRIBE or SUNSUBSCRIBE.
-#[derive(Debug)]
-pub(super) struct ShardChange {
-    /// The index of the part that it confirms.
-    pub part: usize,
-    /// The frame without its number of channels.
-    pub start: Vec<u8>,
-    /// The change of that number.
-    pub change: i64,
-}
-
-impl Deferred {
-    pub fn bytes(&self) -> usize {
-        self.bytes
-    }
-
-    /// Adds a push so that it follows the confirmation that begins its subscription, and precedes
-    /// the one that ends it. `is_foreign` means that the confirmation comes from another node.
-    pub fn add(&mut self, pieces: &[&[u8]], is_subscribing: bool, is_foreign: bool) {
-        let is_late = match is_subscribing {
-            true => is_foreign || !self.shard_changes.is_empty(),
-            false => !is_foreign,
-        };
-        let buffer = if is_late { &mut self.late } else { &mut self.early };
-        for piece in pieces {
-            self.bytes += piece.len();
-            buffer.extend_from_slice(piece);
-        }
-    }
-
-    pub fn add_shard_change(&mut self, confirmation: ShardChange) {
-        self.bytes += confirmation.start.len();
-        self.shard_changes.push(confirmation);
-    }
-
-    /// Writes all pushes, with the shard channels in the request's order. The client has
-    /// `shard_channels` in the end.
-    pub fn write(mut self, is_subscribing: bool, shard_channels: i64, out: &mut Encoder) {
-        out.raw(&self.early);
-        if !is_subscribing {
-            out.raw(&std::mem::take(&mut self.late));
-        }
-        self.shard_changes.sort_by_key(|it| it.part);
-        let mut count = shard_channels - self.shard_changes.iter().map(|it| it.change).sum::<i64>();
-        for confirmation in &self.shard_changes {
-            count += confirmation.change;
-            out.raw(&confirmation.start);
-            out.int(count);
-        }
-        out.raw(&self.late);
-    }
 }
 
 #[cfg(test)]

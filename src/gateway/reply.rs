@@ -16,6 +16,8 @@ pub(super) enum Reply {
     /// The reply of the only part that counts, or a nil array if it was skipped.
     Relayed,
     Merged(Merge),
+    /// The error of a part, or else nothing: the router confirms subscriptions itself.
+    OnlyError,
     /// An array with one element per key. The vector has, for each key, the index of the part whose
     /// reply supplies that element.
     ByKey(Vec<usize>),
@@ -92,6 +94,7 @@ impl Reply {
                 }
                 _ => merge::merge(*how, frames, out),
             },
+            Reply::OnlyError => merge::error(frames).into_iter().for_each(|error| out.raw(error)),
             Reply::ByKey(order) => merge::by_key(order, frames, out),
             Reply::Transaction(elements) => write_transaction(elements, frames, out),
             Reply::Info { asked } => info::write(frames, *asked, out),

@@ -5,6 +5,7 @@
 //! number, so a pipeline into a migrating slot is not sent again in full for each of its requests.
 
 use crate::base::{Millis, NodeId};
+use crate::commands::gateway::fence::FENCED_TEXT;
 use crate::resp::scanner;
 
 /// This many redirects in a row are followed without a pause: MOVED, then ASK.
@@ -32,8 +33,8 @@ pub(super) enum Cause {
     Change,
     /// This node is unavailable. `None` stands for slots without an owner.
     Outage(Option<NodeId>),
-    /// The node lacks the script, which the next attempt supplies.
-    MissingScript,
+    /// The next attempt removes the cause: it supplies a missing script, or lifts the fence.
+    Removable,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,6 +50,10 @@ impl Refusal {
         Refusal { reason, cause, node, ends_service: false }
     }
 
+    pub fn is_outage(&self) -> bool {
+        matches!(self.cause, Cause::Outage(_))
+    }
+
     /// Reads the refusal frame of the node `from`.
     pub fn of_frame(frame: &[u8], from: NodeId) -> Refusal {
         let mut fields = scanner::elements(frame).map(scanner::text);
@@ -59,6 +64,7 @@ impl Refusal {
             None if matches!(code, "LOADING" | "CLUSTERDOWN" | "MASTERDOWN") => {
                 Cause::Outage(Some(from))
             }
+            None if reason == FENCED_TEXT => Cause::Removable,
             None => Cause::Change,
         };
         Refusal { ends_service: code != "TRYAGAIN", reason, cause, node: Some(from) }
@@ -137,7 +143,7 @@ impl Retry {
             self.waiting.take_if(|waiting| waiting.0 != part || was_served);
             let (_, since, refusals) = self.waiting.get_or_insert((part, now, 0));
             *refusals = refusals.saturating_add(1);
-            let has_remedy = matches!(refusal.cause, Cause::Redirect(_) | Cause::MissingScript);
+            let has_remedy = matches!(refusal.cause, Cause::Redirect(_) | Cause::Removable);
             if !has_remedy || *refusals > IMMEDIATE_MAX {
                 let is_hopeless = matches!(refusal.cause, Cause::Outage(node) if is_too_old(node));
                 if is_hopeless || now.since(*since) >= timeout {

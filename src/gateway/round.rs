@@ -7,7 +7,9 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use super::merge;
+use super::outcome::Class;
 use super::reply::{Reply, write_partial_failure};
+use super::subscriptions::Change;
 use crate::base::{Millis, NodeId, Slot};
 use crate::resp::Encoder;
 use crate::state::scripting::scripts::CachedScript;
@@ -100,15 +102,18 @@ pub(super) struct Part {
     pub target: Target,
     pub payload: Payload,
     pub traits: Traits,
+    /// An earlier attempt may have run.
+    pub is_repeated: bool,
     state: State,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Traits {
+    pub class: Class,
     pub may_write: bool,
     /// The request reads or writes keys, so its reply shows that the node serves its slots.
     pub uses_data: bool,
-    /// The request is a plain read, so it may run twice.
+    /// The request is a plain read, so a second run costs no more than a large reply.
     pub is_read: bool,
     /// CLIENT CACHING precedes the request.
     pub is_caching: bool,
@@ -133,8 +138,8 @@ pub(super) enum Kind {
     Reset,
     Watch,
     WatchedExec,
-    Subscribe,
-    Unsubscribe,
+    /// It begins or ends subscriptions: see [`Round::change`].
+    Subscription,
     ClientId,
     /// CLIENT TRACKING, in the session that checks it.
     Tracking,
@@ -190,6 +195,8 @@ pub(super) struct Round {
     has_changed_node: bool,
     /// A merged read asks its slots for several keys each, so their nodes may need grants.
     pub has_bulk_read: bool,
+    /// The change of subscriptions that the round makes.
+    pub change: Option<Change>,
     pub run: Run,
     /// The sizes of the discarded replies, by request.
     sizes: Box<[usize]>,
@@ -199,6 +206,8 @@ pub(super) struct Round {
     written: usize,
     /// The number of parts in [`State::Sent`].
     in_flight: usize,
+    /// The number of unfinished parts whose class has an effect.
+    open_effects: usize,
     /// The bytes of the replies and pushes that wait for an earlier reply.
     held: usize,
 }
@@ -240,7 +249,9 @@ impl Round {
             };
             self.has_optional |= is_optional;
             self.request_bytes += payload.heap_bytes();
-            self.parts.push(Part { request, target, payload, traits, state: State::Unsent });
+            self.open_effects += usize::from(traits.class.has_effect());
+            let state = State::Unsent;
+            self.parts.push(Part { request, target, payload, traits, is_repeated: false, state });
         }
         let parts = first..self.parts.len();
         let missing = parts.len();
@@ -263,6 +274,15 @@ impl Round {
 
     pub fn in_flight(&self) -> usize {
         self.in_flight
+    }
+
+    pub fn open_effects(&self) -> usize {
+        self.open_effects
+    }
+
+    /// Whether the round begins subscriptions.
+    pub fn subscribes(&self) -> bool {
+        self.change.is_some_and(|change| change.begins)
     }
 
     pub fn held(&self) -> usize {
@@ -332,6 +352,9 @@ impl Round {
             State::Skipped => request.missing -= 1,
             State::Unsent | State::Lost => {}
         }
+        if matches!(state, State::Answered(_) | State::Skipped) {
+            self.open_effects -= usize::from(part.traits.class.has_effect());
+        }
         part.state = state;
     }
 
@@ -397,7 +420,7 @@ impl Round {
         }
         let may_write = parts.first().is_some_and(|part| part.traits.may_write);
         if self.has_changed_node
-            && let Some(error) = merge::error(&frames).filter(|it| !it.starts_with(b"-NOACK"))
+            && let Some(error) = merge::error(&frames).filter(|it| !merge::may_have_run(it))
         {
             write_partial_failure(error, out);
         } else {

@@ -8,6 +8,7 @@ use support::gateway::{self, client};
 use support::shards::{SINGLE, wait_until_guaranteed};
 use support::{Client, StopOnDrop, Value, eventually};
 
+use super::containment::next_after_invalidations;
 use super::{SLOT_A, fail_over, move_slots, number, send, wait_for};
 
 /// Pushes a counter to two lists of one slot. Each reply is a list's length, so it shows any gap,
@@ -126,11 +127,8 @@ fn no_client_is_left_in_silence_by_a_failover() {
     let poppers = each("", "BRPOP queue other 0");
     let readers = each("", "XREAD BLOCK 0 STREAMS stream $");
     let watchers = each("WATCH k => +OK\nMULTI => +OK\nDEL k => +QUEUED", "");
-    let closing = [
-        each("SUBSCRIBE news => 1", ""),
-        each("PSUBSCRIBE __key* => 1", ""),
-        each("HELLO 3 => proto\nCLIENT TRACKING on => +OK\nGET k => w", ""),
-    ];
+    let closing = [each("SUBSCRIBE news => 1", ""), each("PSUBSCRIBE __key* => 1", "")];
+    let trackers = each("HELLO 3 => proto\nCLIENT TRACKING on => +OK\nGET k => w", "");
     let leaving = each("", "BRPOP abandoned 0");
     wait_for(&nodes[0], "blocked_clients", 9);
     drop(leaving);
@@ -148,7 +146,12 @@ fn no_client_is_left_in_silence_by_a_failover() {
         }
     }
     assert!(closing.into_iter().flatten().all(|mut client| client.is_closed_after_draining()));
-    assert_eq!(number(&nodes[2], "gateway_closed_primary_changed"), 3);
+    assert_eq!(number(&nodes[2], "gateway_closed_primary_changed"), 2);
+    for mut tracker in trackers {
+        tracker.check(r#"=> ["invalidate", (null)]"#);
+        send(&mut tracker, "GET k");
+        assert_eq!(next_after_invalidations(&mut tracker).text(), "w");
+    }
 }
 
 #[test]

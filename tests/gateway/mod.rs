@@ -1,6 +1,7 @@
 //! The gateway, on clusters of processes.
 
 mod changes;
+mod containment;
 mod failures;
 mod info;
 mod keyless;

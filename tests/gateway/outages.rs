@@ -69,7 +69,9 @@ fn messages_scripts_and_tracking_leave_out_a_failed_first_primary() {
     // The subscriptions belong on the first primary again.
     nodes[0].restart();
     set_node_timeout(500, &nodes[1..]);
-    assert!(subscriber.is_closed_after_draining() && other.is_closed_after_draining());
+    assert!(subscriber.is_closed_after_draining());
+    // The invalidation of `a` may come first.
+    while !other.read().expect("an open connection").to_string().contains("(null)") {}
 }
 
 #[test]
@@ -187,16 +189,17 @@ fn gateway_gives_up_a_primary_that_only_it_cannot_reach() {
     assert!(is_done, "{output}");
     let entry = format!("{}:7000", machines[1].ip()).parse().expect("an address");
     let connect = || {
-        let [mut reader, mut subscriber, mut cache] =
+        let [mut writer, mut subscriber, mut cache] =
             [(); 3].map(|()| Client::try_connect_to(entry).expect("the gateway"));
-        reader.check("GET b => null");
+        writer.check("GET b => null");
         subscriber.check("SUBSCRIBE news => 1");
         cache.check("HELLO 3 => proto\nCLIENT TRACKING on => +OK\nGET b => null");
-        [reader, subscriber, cache]
+        [writer, subscriber, cache]
     };
-    let all_close = |mut clients: [Client; 3]| {
-        send(&mut clients[0], "GET b");
-        assert!(clients.iter_mut().all(Client::is_closed_after_draining));
+    let all_notice = |mut clients: [Client; 3]| {
+        send(&mut clients[0], "DEL b");
+        assert!(clients[..2].iter_mut().all(Client::is_closed_after_draining));
+        clients[2].check(r#"=> ["invalidate", (null)]"#);
     };
     // If the bus still works, TCP notices.
     let clients = connect();
@@ -204,13 +207,13 @@ fn gateway_gives_up_a_primary_that_only_it_cannot_reach() {
     // Protocol 6 is TCP. The name needs /etc/protocols, which a minimal Debian lacks.
     let rule = format!("from {from} to {to} ipproto 6 dport {} blackhole", nodes[0].port());
     shell(&format!("ip rule add {rule}"));
-    all_close(clients);
+    all_notice(clients);
     shell(&format!("ip rule del {rule}"));
     // Otherwise PFAIL does, and the gateway stops being ready.
     let clients = connect();
     let http = enable(&nodes[1]);
     machines[1].set_blocked_to(&machines[0], true);
-    all_close(clients);
+    all_notice(clients);
     let readiness = || {
         let mut socket = TcpStream::connect((machines[1].ip(), http)).expect("the HTTP port");
         socket.write_all(b"GET /readyz HTTP/1.0\r\n\r\n").expect("sent");
@@ -237,7 +240,8 @@ fn gateway_gives_up_a_trunk_whose_proxy_hangs() {
     eventually("the worker blocks", || blocked() == 1);
     relay.stall();
     send(&mut reader, "GET a");
-    assert!(cache.is_closed_after_draining() && reader.is_closed_after_draining());
+    cache.check(r#"=> ["invalidate", (null)]"#);
+    reader.check("=> 1");
     idle.check("GET a => 1");
     eventually("the primary has dropped the worker's link", || blocked() == 0);
 }

@@ -1,4 +1,4 @@
-//! A relay in front of a node's client port, with which a test cuts or damages trunks.
+//! A relay in front of a node's client port, with which a test cuts, delays or damages trunks.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -15,6 +15,14 @@ pub struct Relay {
     sockets: Mutex<Vec<TcpStream>>,
     /// The number of calls of [`Relay::stall`].
     stalls: AtomicUsize,
+    held: Mutex<Vec<Held>>,
+}
+
+/// A connection whose bytes toward the node wait in the relay.
+struct Held {
+    near: TcpStream,
+    far: TcpStream,
+    bytes: Vec<u8>,
 }
 
 impl Relay {
@@ -54,6 +62,30 @@ impl Relay {
         self.stalls.fetch_add(1, Ordering::SeqCst);
     }
 
+    /// Stalls all connections so far, but keeps their bytes toward the node for [`Relay::deliver`].
+    pub fn hold_requests(&self) {
+        let mut sockets = std::mem::take(&mut *self.sockets.lock()).into_iter();
+        let pairs = std::iter::from_fn(|| sockets.next().zip(sockets.next()));
+        self.held.lock().extend(pairs.map(|(near, far)| Held { near, far, bytes: Vec::new() }));
+        self.stall();
+    }
+
+    pub fn holds(&self, text: &[u8]) -> bool {
+        self.held.lock().iter().any(|held| held.bytes.windows(text.len()).any(|it| it == text))
+    }
+
+    /// Closes the gateways' ends of the held connections. The node does not notice that.
+    pub fn cut_senders(&self) {
+        self.held.lock().iter().for_each(|held| drop(held.near.shutdown(Shutdown::Both)));
+    }
+
+    /// Sends the held bytes to the node, and then ends their connections.
+    pub fn deliver(&self) {
+        for Held { mut far, bytes, .. } in self.held.lock().drain(..) {
+            drop(far.write_all(&bytes).and_then(|()| far.shutdown(Shutdown::Write)));
+        }
+    }
+
     fn copy(&self, mut from: TcpStream, mut to: TcpStream, way: usize) {
         let mut buffer = [0; 4096];
         let stalls = self.stalls.load(Ordering::SeqCst);
@@ -62,6 +94,10 @@ impl Relay {
                 buffer[0] = 0xff;
             }
             let is_stalled = self.stalls.load(Ordering::SeqCst) > stalls;
+            let is_sender = |held: &&mut Held| held.near.peer_addr().ok() == from.peer_addr().ok();
+            if let Some(held) = self.held.lock().iter_mut().find(is_sender).filter(|_| is_stalled) {
+                held.bytes.extend_from_slice(&buffer[..len]);
+            }
             if !is_stalled && to.write_all(&buffer[..len]).is_err() {
                 break;
             }

@@ -73,7 +73,7 @@ fn states(node: &TestServer, event: Event) -> Vec<State> {
         state(
             "tracking",
             "HELLO 3 => proto\nCLIENT TRACKING on => +OK\nGET a => (null)",
-            (event == Event::Migration).then_some(r#"=> ["invalidate", (null)]"#),
+            Some(r#"=> ["invalidate", (null)]"#),
         ),
     ];
     if event != Event::Migration {

@@ -7,7 +7,7 @@ use support::shards::SINGLE;
 use super::keyless::CACHE;
 
 #[test]
-fn tracking_reaches_a_shard_that_returns_or_its_connection_closes() {
+fn tracking_reaches_a_shard_that_returns() {
     let mut nodes = gateway::primaries(CACHE).nodes;
     nodes[0].kill();
     let [mut reader, mut broadcast, mut writer] = [(); 3].map(|()| client(&nodes[1]));
@@ -20,7 +20,7 @@ fn tracking_reaches_a_shard_that_returns_or_its_connection_closes() {
     reader.check(r#"=> ["invalidate", ["a"]]"#);
     broadcast.check(r#"=> ["invalidate", ["a"]]"#);
     nodes[0].restart();
-    assert!(broadcast.is_closed_after_draining());
+    broadcast.check(r#"=> ["invalidate", (null)]"#);
     eventually("the shard serves again", || writer.run("SET b 1").is_ok());
     reader.check("GET b => 1");
     writer.check("SET b 2 => +OK");

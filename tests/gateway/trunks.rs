@@ -111,7 +111,7 @@ fn malformed_frame_closes_its_trunk_and_nothing_else() {
         idle.check("MGET a c => null");
         busy.check("GET a => null");
         flag.store(true, std::sync::atomic::Ordering::SeqCst);
-        send(&mut busy, "GET a");
+        send(&mut busy, "DEL a");
         assert_eq!(busy.read_to_close().expect("it closes"), b"");
         assert!(reader.log().contains("unknown kind of frame"), "{}", reader.log());
         idle.check("SPUBLISH a still => 1");

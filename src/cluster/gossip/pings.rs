@@ -84,6 +84,13 @@ impl Bus {
         }
     }
 
+    /// Pings a node, unless an earlier ping is unanswered.
+    pub fn probe(&mut self, cx: &mut Context, id: NodeId) {
+        if cx.table.get(id).is_some_and(can_be_pinged) {
+            self.ping(cx, id);
+        }
+    }
+
     /// Pings a node on the link that this node opened, if there is one.
     pub fn ping(&mut self, cx: &mut Context, id: NodeId) {
         if let Some(link) = cx.table.get(id).and_then(|node| node.gossip.outbound) {

@@ -36,6 +36,8 @@ pub enum Input {
     Received { link: LinkId, frame: Bytes },
     /// How full a link's buffers are. Needed for `cluster-link-sendbuf-limit` and CLUSTER LINKS.
     Buffers { link: LinkId, buffers: LinkBuffers },
+    /// A gateway wants to know whether this node still answers, so it gets a ping now.
+    Probe(NodeId),
     /// All settings, after any of them has changed.
     Settings(Box<Settings>),
     /// A local client published a message. Sharded messages (SPUBLISH) go only to this node's

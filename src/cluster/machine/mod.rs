@@ -158,6 +158,7 @@ impl Machine {
             Input::Closed { link } => bus.forget_link(cx, link),
             Input::Received { link, frame } => self.on_frame(link, &frame),
             Input::Buffers { link, buffers } => bus.set_buffers(link, buffers),
+            Input::Probe(node) => bus.probe(cx, node),
             Input::Settings(settings) => self.reconfigure(*settings),
             Input::Publish { message, shard } => bus.publish(cx, message, shard),
             Input::Loaded { slots } => self.on_loaded(&slots),

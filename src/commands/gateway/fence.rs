@@ -15,6 +15,7 @@ use crate::state::ClientFlags;
 use crate::state::conditions::Condition;
 
 const FENCED: CmdError = CmdError::text("TRYAGAIN An earlier request was refused");
+const REVOKED: CmdError = CmdError::text("TRYAGAIN The gateway has given up this link");
 const NOT_PRIMARY: CmdError = CmdError::text("TRYAGAIN The node is not a primary with slots");
 const DOWN: CmdError = CmdError::text("CLUSTERDOWN The cluster is down");
 pub(super) const MIGRATING: CmdError = CmdError::text("TRYAGAIN The slot is being migrated");
@@ -39,6 +40,9 @@ pub fn is_busy(error: &[u8]) -> bool {
 /// The first admission check of a gateway's session. Routing covers the requests with keys.
 #[inline]
 pub fn admit(cx: &Ctx<'_>, asked: AdmissionRequest<'_>, has_keys: bool) -> Result<(), Refusal> {
+    if cx.client.trunk.as_ref().is_some_and(|trunk| trunk.is_revoked()) {
+        return Err(Refusal::Redirect(REVOKED));
+    }
     if has_keys && !cx.client.flags.contains(ClientFlags::FENCED) && cx.execution.is_none() {
         return Ok(());
     }

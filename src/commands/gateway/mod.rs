@@ -24,6 +24,7 @@ pub const COMMANDS: &[&Command] = &[
     &peer::SCRIPT,
     &peer::ACKS,
     &peer::TRUNK,
+    &peer::REVOKE,
     &autopilot::STATUS,
     &autopilot::IF,
     &autopilot::SHARED,

@@ -20,6 +20,7 @@ use crate::state::{Client, ClientFlags, Server};
 pub(in crate::commands) const NOT_PROVED: CmdError = CmdError::text(
     "NOPERM PEER is for the cluster's own nodes, and needs proof of cluster-secret: PEER LOGIN",
 );
+const NO_RANDOMNESS: CmdError = CmdError::text("ERR The random number generator failed");
 /// Longer than any IP address with its port.
 const ADDRESS_LEN_MAX: usize = 128;
 
@@ -97,7 +98,7 @@ fn begin_proof(cx: &Ctx<'_>) -> CmdResult<Exchange> {
     if secrets.is_empty() {
         return Err(CmdError::text("ERR This node has no cluster-secret"));
     }
-    let nonce = proof::random().ok_or(CmdError::text("ERR The random number generator failed"))?;
+    let nonce = proof::random().ok_or(NO_RANDOMNESS)?;
     let process = proof::process_id(cx.server.identity.run_id);
     Ok(Exchange::accept(Purpose::Gateway, secrets, &process, &nonce))
 }
@@ -190,9 +191,30 @@ pub const TRUNK: Command = Command::new(
         if cx.client.flags.contains(ClientFlags::GATEWAY) {
             return Err(NOT_PROVED);
         }
+        let name = i64::from_le_bytes(proof::random().ok_or(NO_RANDOMNESS)?);
+        cx.client.trunk = Some(cx.server.clients.trunk_names.add(name));
         // The session ends, and its driver keeps the socket.
         cx.client.peer = Some(Box::new(Peer::Trunk));
         cx.client.set(ClientFlags::CLOSE_AFTER_REPLY, true);
+        cx.out.int(name);
+        Ok(Reply::Written)
+    },
+);
+
+pub const REVOKE: Command = Command::new(
+    CommandSpec {
+        name: "peer|revoke",
+        summary: "Refuse the remaining requests of trunks that their gateway has lost",
+        complexity: "O(N*M) where N is the number of names and M the number of trunks",
+        arity: Arity::AtLeast(3),
+        args: &[Arg::int("trunk").multiple()],
+        ..INTERNAL
+    },
+    |cx, args| {
+        check_session(cx)?;
+        while args.left() > 0 {
+            cx.server.clients.trunk_names.revoke(args.int()?);
+        }
         Ok(Reply::Ok)
     },
 );

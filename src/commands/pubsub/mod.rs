@@ -8,7 +8,7 @@ mod inspect;
 pub(super) mod publish;
 mod subscribe;
 
-pub use subscribe::write_change;
+pub use subscribe::{kind_of, write_change};
 
 use super::Command;
 

@@ -122,6 +122,16 @@ pub const SUNSUBSCRIBE: Command = Command::new(
     |cx, args| end(cx, args, SubscriptionKind::ShardChannel),
 );
 
+/// The kind of subscription that one of these commands begins or ends.
+#[must_use]
+pub fn kind_of(spec: &CommandSpec) -> SubscriptionKind {
+    match spec.name {
+        _ if spec.flags.contains(Flags::SHARD_CHANNELS) => SubscriptionKind::ShardChannel,
+        "psubscribe" | "punsubscribe" => SubscriptionKind::Pattern,
+        _ => SubscriptionKind::Channel,
+    }
+}
+
 /// The first element of a subscription confirmation.
 fn confirmation_kind(kind: SubscriptionKind, begins: bool) -> &'static [u8] {
     match (kind, begins) {

@@ -24,6 +24,12 @@ macro_rules! gateway {
             gateway_outage_timeout: Millis = Millis::ZERO, Int(0..=i64::MAX),
                 AtRuntime + OURS + SHARED;
 
+            /// Keeps the requests in flight to a dead or hung primary from closing their
+            /// connection, or delaying it beyond `gateway-outage-timeout`. A write with an unknown
+            /// outcome gets NOACK instead. So does a failed request in a pipeline with writes,
+            /// which a library would send again after LOADING.
+            gateway_contain_outages: bool = false, YesNo, AtRuntime + OURS + SHARED;
+
             /// Lets a gateway client's transaction without WATCH have keys of several slots. Each
             /// slot's commands are atomic, but the whole transaction is not.
             gateway_split_transactions: bool = false, YesNo, AtRuntime + OURS + SHARED;

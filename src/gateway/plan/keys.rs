@@ -38,7 +38,7 @@ impl Planner<'_, '_> {
         let parts = by_slot
             .iter()
             .map(|(slot, args)| (Target::Slot(*slot), Payload::Encoded(encode_command(args))));
-        Ok(self.add((Kind::Slots, call.command.flags), reply, parts))
+        Ok(self.add((Kind::Slots, call.nature()), reply, parts))
     }
 }
 

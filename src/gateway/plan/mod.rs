@@ -12,8 +12,10 @@ mod watch;
 use self::transaction::Transaction;
 use self::watch::Watch;
 use super::link::Remote;
+use super::outcome::Class;
 use super::reply::{Answers, Reply};
 use super::round::{Kind, Payload, Round, Target, Traits};
+use super::subscriptions::Wanted;
 use super::tracking::{Mode, Options, Recipient};
 use super::wait_limit::WaitLimit;
 use super::{Context, Layout};
@@ -26,7 +28,7 @@ use crate::commands::gateway::{not_offered, scan::Cursor};
 use crate::commands::scan::read_cursor;
 use crate::commands::server::slowlog;
 use crate::commands::{Registered, permission};
-use crate::resp::{Encoder, RawRequest};
+use crate::resp::{Encoder, Proto, RawRequest};
 use crate::spec::{CmdError, CmdResult, Flags, Group, Merge, Route};
 
 pub(super) const OK: &[u8] = b"+OK\r\n";
@@ -51,9 +53,8 @@ pub(super) struct Modes {
     pub id: Option<ClientId>,
     /// CLIENT CACHING applies to the next request.
     is_caching: bool,
-    /// The client has made a subscription that can match keyspace events. Cleared when it has no
-    /// subscriptions left.
-    pub wants_events: bool,
+    /// `None` until the client's first request about subscriptions.
+    pub subscriptions: Option<Box<Wanted>>,
     pub wait_limit: WaitLimit,
 }
 
@@ -85,6 +86,20 @@ struct Call<'r> {
     command: &'static Registered,
     request: RawRequest<'r>,
     index: usize,
+}
+
+impl Call<'_> {
+    #[inline]
+    fn nature(&self) -> Nature {
+        Nature { flags: self.command.flags, class: Class::of(self.command) }
+    }
+}
+
+/// The flags and the class of a command, or of a whole transaction.
+#[derive(Clone, Copy, Debug)]
+struct Nature {
+    flags: Flags,
+    class: Class,
 }
 
 /// The planner of one round.
@@ -191,7 +206,7 @@ impl<'p> Planner<'p, '_> {
             | Route::Split(_) => self.relay(call, Kind::First, self.target_without_slot(call)),
             Route::ClientId => self.relay(call, Kind::ClientId, Target::Any),
             Route::Ping => match (self.nodes_with)(Remote::is_subscribed).first() {
-                Some(&node) if !self.modes.translates_pushes => {
+                Some(&node) if !(self.modes.translates_pushes || self.restores_subscriptions()) => {
                     self.relay(call, Kind::Barrier, node)
                 }
                 _ => self.relay(call, Kind::Home, Target::Home),
@@ -224,6 +239,10 @@ impl<'p> Planner<'p, '_> {
         })
     }
 
+    fn restores_subscriptions(&self) -> bool {
+        self.modes.restores_subscriptions(self.cx.settings.gateway_contain_outages, self.cx.client.proto)
+    }
+
     fn is_select(&self, call: &Call<'_>) -> bool {
         call.command.flags.contains(Flags::SELECTS) && self.modes.transaction.is_none()
     }
@@ -231,14 +250,18 @@ impl<'p> Planner<'p, '_> {
     #[inline(always)]
     fn add(
         &mut self,
-        (kind, flags): (Kind, Flags),
+        (kind, Nature { flags, class }): (Kind, Nature),
         reply: Reply,
         parts: impl IntoIterator<Item = (Target, Payload)>,
     ) -> Planned {
         if !self.round.admits(kind) {
             return Planned::Later;
         }
+        if let Some(wanted) = &mut self.modes.subscriptions {
+            wanted.is_shared |= flags.intersects(USES_DATA) && !wanted.is_empty();
+        }
         let traits = Traits {
+            class,
             may_write: may_write(flags),
             uses_data: flags.intersects(USES_DATA),
             is_read: flags.contains(Flags::READONLY) && !flags.intersects(HAS_EFFECTS),
@@ -262,7 +285,7 @@ impl<'p> Planner<'p, '_> {
         targets: impl IntoIterator<Item = Target>,
     ) -> Planned {
         let parts = targets.into_iter().map(|target| (target, Payload::Request(call.index)));
-        self.add((kind, call.command.flags), reply, parts)
+        self.add((kind, call.nature()), reply, parts)
     }
 
     /// Adds a reply that needs no node.
@@ -337,6 +360,14 @@ impl<'p> Planner<'p, '_> {
 impl Modes {
     pub fn reset(&mut self) {
         *self = Modes { wait_limit: self.wait_limit, id: self.id, ..Modes::default() };
+    }
+
+    /// Whether the connection stays open after a gap in its subscriptions. Only a close can tell a
+    /// client that it has missed messages, but it would also fail a shared connection's requests.
+    pub fn restores_subscriptions(&self, contains_outages: bool, proto: Proto) -> bool {
+        contains_outages
+            && proto == Proto::Resp3
+            && self.subscriptions.as_ref().is_some_and(|it| it.is_shared)
     }
 
     pub fn tracking_mode(&self) -> Mode {

@@ -23,7 +23,7 @@ impl Planner<'_, '_> {
             Some(script) => Payload::Call { request: call.index, script, was_missing: false },
             None => Payload::Request(call.index),
         };
-        self.add((kind, call.command.flags), Reply::Relayed, [(target, payload)])
+        self.add((kind, call.nature()), Reply::Relayed, [(target, payload)])
     }
 
     /// Plans a SCRIPT subcommand for all shards. It leaves out failed primaries, which get their
@@ -40,14 +40,13 @@ impl Planner<'_, '_> {
             parts.extend(others.map(|(target, _)| (target, Payload::Request(call.index))));
         }
         self.round.changes_nodes = call.command.spec.changes_each_node();
-        self.add((Kind::Barrier, call.command.flags), Reply::Merged(merge), parts)
+        self.add((Kind::Barrier, call.nature()), Reply::Merged(merge), parts)
     }
 
     /// The parts that flush the scripts of all nodes except the live primaries. The gateways of
     /// those nodes would otherwise supply the scripts again.
     pub(super) fn flushes_of_other_nodes(&self) -> Vec<(Target, Payload)> {
-        let is_live = |id| self.layout.live.iter().any(|primary| primary.0 == id);
-        let others = self.layout.view.nodes.iter().filter(|node| !is_live(node.id));
+        let others = self.layout.view.nodes.iter().filter(|node| !self.layout.is_live(node.id));
         let flush = || Payload::Encoded(encode_command(&["SCRIPT", "FLUSH"]));
         others.map(|node| (Target::Optional(node.id), flush())).collect()
     }

@@ -1,33 +1,38 @@
-//! Subscriptions: channels and patterns on the first primary, and shard channels on their owners.
+//! The requests that change subscriptions. `router/subscriptions.rs` says which nodes hold them.
 
 use std::collections::BTreeSet;
 
-use super::{Call, Planned, Planner, or, shards};
+use super::{Call, Planned, Planner, or};
 use crate::base::Slot;
-use crate::gateway::pushes::may_match_events;
+use crate::commands::pubsub::kind_of;
 use crate::gateway::reply::Reply;
 use crate::gateway::round::{Kind, Payload, Target};
+use crate::gateway::subscriptions::{Change, is_for_events};
 use crate::gateway::tracking::Recipient;
 use crate::resp::{Proto, encode_command};
-use crate::spec::{Channels, Merge};
+use crate::spec::Merge;
 
 impl Planner<'_, '_> {
     pub(super) fn subscribe(&mut self, call: &Call<'_>) -> Planned {
-        if !self.round.admits(Kind::Subscribe) {
+        if !self.round.admits(Kind::Subscription) {
             return Planned::Later;
         }
         let Call { command, request, index } = *call;
+        let target = if command.has_keys { Target::First } else { self.holder() };
         let mut parts = self.parts_by_slot(call);
         if parts.is_empty() {
-            parts.push((Target::First, Payload::Request(index)));
+            parts.push((target, Payload::Request(index)));
         }
-        let is_pattern = command.spec.channels == Channels::Patterns;
+        let kind = kind_of(command.spec);
         let mut events = vec![request.arg(0)];
-        events.extend(request.args().skip(1).filter(|name| may_match_events(name, is_pattern)));
-        if events.len() > 1 && self.is_sharded() && !command.has_keys {
-            self.modes.wants_events = true;
-            let others = shards(&self.layout.live).into_iter().skip(1);
-            parts.extend(others.map(|it| (it, Payload::Encoded(encode_command(&events)))));
+        events.extend(request.args().skip(1).filter(|name| is_for_events(kind, name)));
+        if events.len() > 1 && self.is_sharded() {
+            let others = self.layout.live.iter().filter(|primary| match target {
+                Target::Node(holder) => primary.0 != holder,
+                _ => !self.layout.is_first(primary.0),
+            });
+            let payload = || Payload::Encoded(encode_command(&events));
+            parts.extend(others.map(|&(id, slot)| (Target::Shard(id, slot), payload())));
         }
         // Each link that tracks must have changed its protocol before the confirmation.
         if self.cx.client.proto == Proto::Resp2
@@ -37,26 +42,47 @@ impl Planner<'_, '_> {
             let nodes = (self.nodes_with)(|it| it.tracks);
             parts.extend(nodes.into_iter().map(|node| (node, Payload::probe())));
         }
-        self.add((Kind::Subscribe, command.flags), Reply::Merged(Merge::Any), parts)
+        self.change(call, true, parts)
+    }
+
+    /// The node for new channels and patterns. If outages are contained, the first ones can move as
+    /// PUBLISH does, and the others join them.
+    fn holder(&self) -> Target {
+        if !self.cx.settings.gateway_contain_outages {
+            return Target::First;
+        }
+        let holder = self.modes.subscriptions.as_ref().and_then(|it| it.holder).map(Target::Node);
+        holder
+            .filter(|it| (self.nodes_with)(|it| it.channels > 0).contains(it))
+            .unwrap_or(Target::Any)
     }
 
     pub(super) fn unsubscribe(&mut self, call: &Call<'_>) -> Planned {
+        if !self.round.admits(Kind::Subscription) {
+            return Planned::Later;
+        }
         let mut parts = self.parts_by_slot(call);
         if parts.is_empty() {
             let nodes = match call.command.has_keys {
                 true => (self.nodes_with)(|it| it.shard_channels > 0),
                 false => (self.nodes_with)(|it| it.channels > 0),
             };
-            // Without subscriptions, any session can confirm, unless the request has a slot.
+            // Without subscriptions, any session can run it, unless the request has a slot.
             let has_slot = call.command.has_keys && call.request.len() > 1;
             let nodes = or(nodes, if has_slot { Target::First } else { Target::Home });
             parts.extend(nodes.into_iter().map(|node| (node, Payload::Request(call.index))));
         }
-        self.add((Kind::Unsubscribe, call.command.flags), Reply::Merged(Merge::Any), parts)
+        self.change(call, false, parts)
     }
 
-    /// With several shards, a part for each run of shard channels with the same slot. The parts
-    /// then have the order of the confirmations.
+    fn change(&mut self, call: &Call<'_>, begins: bool, parts: Vec<(Target, Payload)>) -> Planned {
+        self.modes.subscriptions.get_or_insert_default();
+        let kind = kind_of(call.command.spec);
+        self.round.change = Some(Change { kind, begins, request: call.index });
+        self.add((Kind::Subscription, call.nature()), Reply::OnlyError, parts)
+    }
+
+    /// With several shards, a part for each run of shard channels with the same slot.
     fn parts_by_slot(&self, call: &Call<'_>) -> Vec<(Target, Payload)> {
         if !(call.command.has_keys && self.is_sharded()) {
             return Vec::new();

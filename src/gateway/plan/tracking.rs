@@ -49,7 +49,7 @@ impl Planner<'_, '_> {
         }
         let part = (session_of(options.recipient), Payload::Encoded(encode_command(&args)));
         self.modes.next_tracking = Some(Box::new(options));
-        Ok(self.add((Kind::Tracking, call.command.flags), Reply::Relayed, [part]))
+        Ok(self.add((Kind::Tracking, call.nature()), Reply::Relayed, [part]))
     }
 
     /// Whether this is the client's own ID, and the home session must stand in for the primary of a

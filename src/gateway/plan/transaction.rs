@@ -8,9 +8,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::keys::Pieces;
-use super::{Call, Modes, OK, Planned, Planner, may_write, session_kind};
+use super::{Call, Modes, Nature, OK, Planned, Planner, may_write, session_kind};
 use crate::base::Slot;
 use crate::commands::gateway::{CROSS_SLOT, check_nested, is_script_flush};
+use crate::gateway::outcome::Class;
 use crate::gateway::reply::{Element, Reply, SplitElement};
 use crate::gateway::round::{Block, Kind, Payload, Target};
 use crate::spec::{CmdError, CmdResult, Flags, Group, Route};
@@ -38,6 +39,8 @@ pub(super) struct Transaction {
     bytes: usize,
     /// The flags of all commands together.
     flags: Flags,
+    /// Each of its commands may run twice.
+    has_only_reads: bool,
     /// The transaction must have one block. A message, for example, could otherwise overtake the
     /// writes that it announces.
     is_indivisible: bool,
@@ -57,6 +60,7 @@ impl Transaction {
             elements: Vec::new(),
             bytes: 0,
             flags: Flags::empty(),
+            has_only_reads: true,
             is_indivisible: false,
             without_slot: Target::Any,
             flushes_scripts: false,
@@ -174,6 +178,7 @@ impl Planner<'_, '_> {
                 transaction.without_slot = Target::First;
             }
             transaction.flags |= command.flags;
+            transaction.has_only_reads &= Class::of(command) == Class::Read;
             transaction.flushes_scripts |= is_script_flush(command);
             match (transaction.is_split(), transaction.is_indivisible, may_split) {
                 (true, true, true) => return Err(INDIVISIBLE),
@@ -220,12 +225,14 @@ impl Planner<'_, '_> {
         self.round.changes_nodes = transaction.flushes_scripts;
         let flushes =
             if transaction.flushes_scripts { self.flushes_of_other_nodes() } else { Vec::new() };
+        let class =
+            if transaction.has_only_reads && watch.is_none() { Class::Read } else { Class::Write };
         let without_slot = transaction.without_slot;
         let owner_of = |slot: Option<Slot>| slot.map_or(without_slot, Target::Slot);
         let target = |slot| watch.map_or(Some(owner_of(slot)), |it| it.node.map(Target::Node));
         let (reply, blocks) = transaction.finish();
         let parts = blocks.filter_map(|(slot, payload)| Some((target(slot)?, payload)));
-        self.add((kind, flags), reply, parts.chain(flushes))
+        self.add((kind, Nature { flags, class }), reply, parts.chain(flushes))
     }
 
     pub(super) fn discard(&mut self) -> Planned {

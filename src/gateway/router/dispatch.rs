@@ -7,14 +7,15 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::atomic::Ordering;
 
+use super::outcomes::Incident;
 use super::{Closure, HOME, Router};
 use crate::base::{Millis, NodeId};
 use crate::cluster::view::ViewNode;
 use crate::gateway::Context;
 use crate::gateway::link::{Hints, Link};
+use crate::gateway::outcome::{Class, Event};
 use crate::gateway::retry::{Cause, Decision, Redirect, Refusal, Retry, Situation};
-use crate::gateway::round::{Kind, Round, Run, State, Target, least};
-use crate::resp::Encoder;
+use crate::gateway::round::{Kind, Run, State, Target, least};
 use crate::script::Sha;
 
 /// The longest wait for an optional part.
@@ -103,8 +104,10 @@ impl<T: Default> Router<T> {
     #[inline]
     pub(super) fn link_to(&mut self, node: NodeId, now: Millis) -> usize {
         self.links.iter().position(|link| link.node == node).unwrap_or_else(|| {
+            let mut link = Link::new(node, now);
+            self.lost_trunks.get(&node).into_iter().for_each(|trunks| link.revoke(trunks));
             self.links.reserve_exact(1);
-            self.links.push(Link::new(node, now));
+            self.links.push(link);
             self.links.len() - 1
         })
     }
@@ -118,6 +121,10 @@ impl<T: Default> Router<T> {
         supplied: &mut Supplied,
     ) {
         let at = self.link_to(node, cx.now);
+        if self.links[at].is_silent {
+            let refusal = self.note_silence(cx, node);
+            return self.refuse(index, || refusal);
+        }
         self.links[at].out.borrow(cx.buffers);
         self.update_state(at, cx.client);
         let target = self.round.parts[index].target;
@@ -168,12 +175,14 @@ impl<T: Default> Router<T> {
             // This node can no longer count the replicas of its writes. WAIT still runs on
             // another primary, which provides the reply's format and blocks as WAIT would.
             (Target::Node(node), Some(Kind::Wait)) => {
-                let link = self.links.iter().find(|link| link.node == node);
-                let acks = link.and_then(|link| link.remote.acks_after_close());
+                let acks = self.link_of(Some(node)).and_then(|link| link.remote.acks_after_close());
                 self.round.limit_wait(least(acks, self.modes.wait_limit.acks()).unwrap_or(0));
                 self.round.parts[index].target = Target::Any;
             }
             // This node holds the client's subscriptions, so no other node can run the request.
+            (Target::Node(node), Some(Kind::Subscription)) if self.restores_subscriptions() => {
+                return self.confirm(index, Some(node));
+            }
             (Target::Node(_), _) => self.close(Closure::PrimaryChanged),
             _ => {}
         }
@@ -203,9 +212,8 @@ impl<T: Default> Router<T> {
         let is_blocking = self.is_blocked();
         // After slots have moved, the part may have another node than the one that is out.
         let is_current = self.attempt_version == self.layout.slots_version;
-        let is_too_old = |node| {
-            is_current && self.outages.borrow().time_left(node, cx.settings, now) == Millis::ZERO
-        };
+        let is_too_old =
+            |node| is_current && self.outages.borrow().is_over_time(node, cx.settings, now);
         let retry = self.retry.get_or_insert_with(|| Box::new(Retry::new(began)));
         let stats = &cx.server.stats.gateway;
         match retry.decide(&Situation { now, first_unsent, timeout, is_blocking }, is_too_old) {
@@ -219,44 +227,16 @@ impl<T: Default> Router<T> {
         true
     }
 
-    /// Moves or fails a part, and the other unsent parts that wait for the same node.
+    /// Ends the wait of a part, and of the other unsent parts that wait for the same node.
     fn time_out(&mut self, cx: &Context<'_>, first: usize, refusal: &Refusal) {
-        // Libraries subscribe again after a closed connection, but not after an error.
-        if self.round.kind == Some(Kind::Subscribe) {
-            cx.server.stats.gateway.timeouts.fetch_add(1, Ordering::Relaxed);
-            return self.close(Closure::LostLink);
-        }
         let node_of = |index: usize| self.node_of(self.round.parts[index].target).map(|it| it.id);
-        let is_outage = matches!(refusal.cause, Cause::Outage(_));
-        let node = if is_outage { refusal.node } else { node_of(first) };
+        let node = if refusal.is_outage() { refusal.node } else { node_of(first) };
         let next = |index: &usize| self.round.next_unsent(index + 1..self.round.parts.len());
         let unsent = std::iter::successors(Some(first), next);
-        let mut failed: Vec<_> = unsent.filter(|&it| it == first || node_of(it) == node).collect();
-        let may_move = |round: &Round, index: usize| round.parts[index].target == Target::Any;
-        if failed.iter().any(|&index| may_move(&self.round, index))
-            && refusal.node.is_some_and(|node| self.pass_over(node))
-        {
-            failed.retain(|&index| !may_move(&self.round, index));
-        }
-        if failed.is_empty() {
-            return;
-        }
-        cx.server.stats.gateway.timeouts.fetch_add(1, Ordering::Relaxed);
-        let is_early = is_outage && cx.settings.outage_timeout() < cx.settings.gateway_timeout;
-        let setting = if is_early { "gateway-outage-timeout" } else { "gateway-timeout" };
-        let text = format!(
-            "LOADING The request has not run, because a shard was unavailable for {setting} ({}). \
-             Try again, or run redpoll cluster check",
-            refusal.reason
-        );
-        let parts = &self.round.parts;
-        let requests = failed.chunk_by(|&one, &other| parts[one].request == parts[other].request);
-        requests.for_each(|_| cx.count_error(&text));
-        let mut error = Encoder::default();
-        error.error(text);
-        let error = error.into_bytes();
-        failed.into_iter().for_each(|index| self.round.answer(index, &error, &mut self.out));
-        if let Some(node) = node.filter(|&node| is_outage && self.layout.is_serving(node)) {
+        let parts: Vec<_> = unsent.filter(|&it| it == first || node_of(it) == node).collect();
+        self.settle(cx, &Incident { event: Event::Unavailable, parts: &parts, node, refusal });
+        let has_failed = refusal.is_outage() && parts.iter().any(|&it| self.round.is_finished(it));
+        if let Some(node) = node.filter(|&node| has_failed && self.layout.is_serving(node)) {
             self.note_failure(cx, node);
         }
     }
@@ -286,8 +266,11 @@ impl<T: Default> Router<T> {
         }
         self.round.has_optional = false;
         for link in &mut self.links[HOME + 1..] {
-            let parts = &self.round.parts;
-            for index in link.skip_parts(|it| matches!(parts[it].target, Target::Optional(_))) {
+            let is_optional =
+                |index: usize| self.round.parts[index].traits.class == Class::Optional;
+            let skipped: Vec<_> = link.parts().filter(|&index| is_optional(index)).collect();
+            link.give_up(|index| is_optional(index).then_some(Class::Optional));
+            for index in skipped {
                 link.silent_since = since;
                 self.round.set(index, State::Skipped);
             }

@@ -1,15 +1,22 @@
-//! The router's handling of failed links and of changes in the cluster.
+//! The router's handling of silent nodes, failed links and changes in the cluster.
 //!
-//! The router never repeats a request that may have run, and never lets a subscription or tracking
-//! end silently. In both cases it closes the connection, as a server that restarts would.
+//! The router never repeats a write that may have run, and never lets one run behind the client's
+//! later writes. Where it cannot ensure that, it closes the connection, as a server that restarts
+//! would.
 
 use std::rc::Rc;
 
+use super::outcomes::Incident;
 use super::{Closure, HOME, Router};
-use crate::base::Millis;
-use crate::gateway::Layout;
+use crate::base::NodeId;
+use crate::gateway::outcome::{Class, Event};
 use crate::gateway::retry::{Cause, Refusal};
-use crate::gateway::round::{Kind, State, Target};
+use crate::gateway::round::Kind;
+use crate::gateway::{Context, Layout};
+
+/// The most lost trunks to one node that a connection remembers. Each new link revokes them, so
+/// only a node that keeps losing links before their first reply reaches this number.
+const LOST_TRUNKS_MAX: usize = 16;
 
 /// The way in which a link has failed.
 #[derive(Debug)]
@@ -18,56 +25,134 @@ pub(crate) enum LinkFailure {
     Unreachable(String),
     /// The node has rejected the user, with this encoded error. No request has run.
     Denied(Vec<u8>),
-    /// It has closed, or this node marks its node as PFAIL or FAIL.
-    Lost,
+    /// Its trunk is lost, but the node may still run its requests. Nodes up to release 0.4.0 give
+    /// their trunks no name, so they cannot be told to refuse those requests.
+    Lost { trunk: Option<i64> },
+    /// The node has closed it, for example because of an output limit.
+    Closed,
     /// The node has ended the client's session, for example because of CLIENT KILL.
     Ended,
 }
 
 impl<T: Default> Router<T> {
-    /// Removes the link at this index, and decides what happens to its parts.
+    /// Records whether the node of the link at this index is silent. The link stays, so that once
+    /// the node answers, no new request overtakes one that the router has given up.
     #[cold]
-    pub fn fail(&mut self, at: usize, failure: &LinkFailure, now: Millis) {
-        self.behind_stream(|router| router.fail_link(at, failure, now));
+    pub fn set_silent(&mut self, at: usize, is_silent: bool, cx: &Context<'_>) {
+        self.links[at].is_silent = is_silent;
+        self.restoration.request();
+        if !is_silent {
+            return;
+        }
+        let node = self.links[at].node;
+        let refusal = &self.note_silence(cx, node);
+        let event = if self.streaming_link() == Some(at) { Event::Closed } else { Event::Silent };
+        let parts = &self.links[at].parts().collect::<Vec<_>>();
+        let incident = Incident { event, parts, node: Some(node), refusal };
+        let waiting = self.behind_stream(|router| router.settle(cx, &incident));
+        let link = &mut self.links[at];
+        link.give_up(|it| (!waiting.contains(&it)).then_some(self.round.parts[it].traits.class));
+        // The next request undoes a WATCH that runs late.
+        link.watches |= self.round.kind == Some(Kind::Watch) && !parts.is_empty();
+        self.break_stream(at, Closure::LostLink);
     }
 
-    fn fail_link(&mut self, at: usize, failure: &LinkFailure, now: Millis) {
+    /// Records the outage of a silent node, and returns the refusal of its parts.
+    #[cold]
+    pub(super) fn note_silence(&self, cx: &Context<'_>, node: NodeId) -> Refusal {
+        let since = cx.now.since(cx.settings.outage_timeout());
+        self.outages.borrow_mut().confirm(Some(node), since, cx.now);
+        Refusal::new(format!("{} is silent", self.address_of(node)), Cause::Outage(Some(node)))
+    }
+
+    fn address_of(&self, node: NodeId) -> String {
+        let known = self.layout.node(node);
+        known.map_or_else(|| node.to_string(), |it| format!("{}:{}", it.ip, it.client_port(false)))
+    }
+
+    /// Removes the link at this index, and decides what happens to its parts.
+    #[cold]
+    pub fn fail(&mut self, at: usize, failure: &LinkFailure, cx: &Context<'_>) {
+        self.behind_stream(|router| router.fail_link(at, failure, cx));
+    }
+
+    fn fail_link(&mut self, at: usize, failure: &LinkFailure, cx: &Context<'_>) {
         let node = self.links[at].node;
-        let created = self.links[at].created;
+        let parts: Vec<_> = self.links[at].parts().collect();
         match failure {
-            LinkFailure::Ended => self.close(Closure::Ordinary),
-            LinkFailure::Unreachable(_) => {
-                self.outages.borrow_mut().confirm(Some(node), created, now);
-            }
-            LinkFailure::Denied(_) | LinkFailure::Lost => {}
-        }
-        for index in self.links[at].take_parts() {
-            let is_optional = matches!(self.round.parts[index].target, Target::Optional(_));
-            match failure {
-                LinkFailure::Unreachable(reason) => {
+            LinkFailure::Unreachable(reason) => {
+                self.outages.borrow_mut().confirm(Some(node), self.links[at].created, cx.now);
+                for index in parts {
                     self.refuse(index, || Refusal::new(reason.clone(), Cause::Outage(Some(node))));
                 }
-                LinkFailure::Denied(error) => self.round.answer(index, error, &mut self.out),
-                LinkFailure::Lost if is_optional => self.round.set(index, State::Skipped),
-                LinkFailure::Lost | LinkFailure::Ended => {
-                    self.round.set(index, State::Lost);
+            }
+            LinkFailure::Denied(error) => {
+                parts.into_iter().for_each(|index| self.round.answer(index, error, &mut self.out));
+            }
+            LinkFailure::Lost { trunk } => {
+                let is_safe = self.fence_writes(at, *trunk) && self.streaming_link() != Some(at);
+                self.lose_parts(cx, at, if is_safe { Event::Lost } else { Event::Closed });
+            }
+            LinkFailure::Closed => {
+                if self.links[at].remote.is_subscribed() {
                     self.close(Closure::LostLink);
                 }
+                self.lose_parts(cx, at, Event::Closed);
+            }
+            LinkFailure::Ended => {
+                self.close(Closure::Ordinary);
+                self.lose_parts(cx, at, Event::Closed);
             }
         }
+        self.links[at].end();
         self.round.write_replies(&mut self.out);
         self.break_stream(at, Closure::LostLink);
         self.drop_link(at, Closure::LostLink);
     }
 
+    fn lose_parts(&mut self, cx: &Context<'_>, at: usize, event: Event) {
+        let node = self.links[at].node;
+        let parts = &self.links[at].parts().collect::<Vec<_>>();
+        let reason = format!("the link to {} was lost", self.address_of(node));
+        let refusal = &Refusal::new(reason, Cause::Change);
+        self.settle(cx, &Incident { event, parts, node: Some(node), refusal });
+    }
+
+    /// Ensures that no write on a lost link runs behind the client's later ones: the next link
+    /// revokes the trunk. Returns false if the connection must close instead.
+    fn fence_writes(&mut self, at: usize, trunk: Option<i64>) -> bool {
+        let link = &self.links[at];
+        let is_write = |index: usize| self.round.parts[index].traits.class == Class::Write;
+        if !(link.has_late_write() || link.parts().any(is_write)) {
+            return true;
+        }
+        let known = self.lost_trunks.get(&link.node).map_or(0, Vec::len);
+        let trunk = trunk.filter(|_| known < LOST_TRUNKS_MAX);
+        match trunk {
+            Some(trunk) => self.lost_trunks.entry(link.node).or_default().push(trunk),
+            None => self.close(Closure::LostLink),
+        }
+        trunk.is_some()
+    }
+
     /// Removes a link, except the home session's, and forgets the client's state on its node.
-    /// Closes the connection if that state included subscriptions or tracking.
+    /// Closes the connection if the client cannot do without that state.
     pub(super) fn drop_link(&mut self, at: usize, closure: Closure) {
-        let remote = std::mem::take(&mut self.links[at].remote);
-        self.modes.lose_watch(self.links[at].node);
+        let link = &mut self.links[at];
+        let remote = std::mem::take(&mut link.remote);
+        // The home session keeps its subscriptions until a restoration ends them.
+        link.remote.channels = remote.channels;
+        link.remote.shard_channels = remote.shard_channels;
+        self.modes.lose_watch(link.node);
         self.modes.wait_limit.note_closed_link(remote.acks_after_close());
-        if remote.is_subscribed() || remote.tracks {
+        if link.has_late_write() || (remote.is_subscribed() && !self.restores_subscriptions()) {
             self.close(closure);
+        }
+        if remote.is_subscribed() {
+            self.restoration.request();
+        }
+        if remote.tracks {
+            self.drop_cache(closure);
         }
         if at != HOME {
             self.break_stream(at, closure);
@@ -85,43 +170,45 @@ impl<T: Default> Router<T> {
             let link = &self.links[at];
             let is_replica = !self.layout.is_primary(link.node)
                 && self.layout.node(link.node).is_none_or(|node| node.is_replica);
-            if (is_replica || link.is_rejected()) && !link.has_parts() {
+            if (is_replica || link.is_rejected()) && !(link.has_parts() || link.has_late_write()) {
                 self.drop_link(at, Closure::PrimaryChanged);
             }
         }
     }
 
     /// Adopts a newer layout for the following attempts, and gives up the links to the nodes that
-    /// it suspects. `is_open` tells whether a link's requests may have reached its node.
+    /// it suspects. The driver must have given up their trunks. `loss` describes the end of an open
+    /// link, and is `None` for one whose requests cannot have reached its node.
     #[cold]
-    pub fn adopt(&mut self, layout: Rc<Layout>, now: Millis, is_open: impl Fn(&T) -> bool) {
-        self.behind_stream(|router| router.change_layout(layout, now, is_open));
+    pub fn adopt(
+        &mut self,
+        layout: Rc<Layout>,
+        cx: &Context<'_>,
+        loss: impl Fn(&T) -> Option<LinkFailure>,
+    ) {
+        self.behind_stream(|router| router.change_layout(layout, cx, loss));
     }
 
-    fn change_layout(&mut self, layout: Rc<Layout>, now: Millis, is_open: impl Fn(&T) -> bool) {
+    fn change_layout(
+        &mut self,
+        layout: Rc<Layout>,
+        cx: &Context<'_>,
+        loss: impl Fn(&T) -> Option<LinkFailure>,
+    ) {
         for at in (HOME + 1..self.links.len()).rev() {
             if layout.reachable(self.links[at].node).is_none() {
-                let failure = match is_open(&self.links[at].transport) {
-                    true => LinkFailure::Lost,
-                    false => LinkFailure::Unreachable("the node is marked as failing".to_owned()),
-                };
-                self.fail_link(at, &failure, now);
+                let failure = loss(&self.links[at].transport).unwrap_or_else(|| {
+                    LinkFailure::Unreachable("the node is marked as failing".to_owned())
+                });
+                self.fail_link(at, &failure, cx);
             }
         }
         let old = std::mem::replace(&mut self.layout, layout);
         self.links[HOME].node = self.layout.view.my_id();
-        // Ignore a round whose only part is not in flight: it can still go to the new primary.
-        let has_begun = self.round.in_flight() > 0 || self.round.parts.len() > 1;
-        let kind = self.round.kind.filter(|_| has_begun);
-        let has_channels = self.links.iter().any(|link| link.remote.channels > 0)
-            || matches!(kind, Some(Kind::Subscribe | Kind::Unsubscribe));
-        if (has_channels && !self.layout.has_first_of(&old))
-            || (self.modes.wants_events && !self.layout.has_live_primaries_of(&old))
-        {
-            self.close(Closure::PrimaryChanged);
-        }
         self.follow_slots(&old);
+        self.restoration.request();
         self.failing_since.retain(|&node, _| self.layout.is_serving(node));
+        self.lost_trunks.retain(|&node, _| self.layout.node(node).is_some());
         self.drop_unusable_links();
     }
 }

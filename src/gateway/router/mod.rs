@@ -7,8 +7,11 @@ mod dispatch;
 mod losses;
 mod measure;
 mod moves;
+mod outcomes;
 mod receive;
+mod restore;
 mod stream;
+mod subscriptions;
 mod tracking;
 
 use std::cell::RefCell;
@@ -16,10 +19,10 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 pub(crate) use self::losses::LinkFailure;
+use self::restore::Restoration;
 use self::stream::{Stream, UNLIMITED};
 use super::link::{Link, Remote};
 use super::plan::{ClientId, Modes, Planned, Planner};
-use super::pushes::Deferred;
 use super::retry::Retry;
 use super::round::{Kind, Round, Run, Target, least};
 use super::tracking::Recipient;
@@ -89,11 +92,14 @@ pub(crate) struct Router<T> {
     stream: Option<Box<Stream>>,
     retry: Option<Box<Retry>>,
     modes: Modes,
-    deferred: Deferred,
+    /// The pushes that must follow the confirmations of the round's subscriptions.
+    deferred: Option<Vec<u8>>,
+    restoration: Restoration,
+    /// The names of the lost trunks on which each node may still have writes of this client. The
+    /// next link to the node revokes them.
+    lost_trunks: BTreeMap<NodeId, Vec<i64>>,
     /// Since when the requests for each primary have failed.
     failing_since: BTreeMap<NodeId, Millis>,
-    /// When the router last tried the primaries that have missed a broadcast's start.
-    gap_checked_at: Millis,
     /// The number of successful parts, in a round that changes subscriptions.
     successes: usize,
     /// The ID of the user as which the links have logged in.
@@ -102,6 +108,11 @@ pub(crate) struct Router<T> {
     state_version: u64,
     /// Slots have moved during this round, so the client must drop its cache again afterwards.
     is_cache_stale: bool,
+    /// The value of `gateway-contain-outages`, as of the latest [`Router::advance`].
+    contains_outages: bool,
+    /// A request of the *burst* has had an effect, or may have had one. The burst is all input
+    /// since the connection was last idle, so it includes the client's current pipeline.
+    burst_has_effect: bool,
     /// Once this is set, no further request is sent.
     closure: Option<Closure>,
 }
@@ -123,13 +134,16 @@ impl<T: Default> Router<T> {
             stream: None,
             retry: None,
             modes: Modes::default(),
-            deferred: Deferred::default(),
+            deferred: None,
+            restoration: Restoration::default(),
+            lost_trunks: BTreeMap::new(),
             failing_since: BTreeMap::new(),
-            gap_checked_at: Millis::ZERO,
             successes: 0,
             user: user_of(client),
             state_version: 0,
             is_cache_stale: false,
+            contains_outages: false,
+            burst_has_effect: false,
             closure: None,
         }
     }
@@ -162,7 +176,7 @@ impl<T: Default> Router<T> {
             && self.round.is_half_written()
             && self.retry.is_none()
             && self.stream.is_none()
-            && self.modes.gap_since.is_none()
+            && self.restoration.due_at().is_none()
     }
 
     /// When [`Router::advance`] must be called even if nothing arrives.
@@ -171,7 +185,7 @@ impl<T: Default> Router<T> {
             return None;
         }
         let pause = self.retry.as_ref().and_then(|retry| retry.pause_end());
-        let attempt = least(pause.or(self.round.probe_end), self.gap_deadline());
+        let attempt = least(pause.or(self.round.probe_end), self.restoration.due_at());
         least(attempt.filter(|_| self.closure.is_none()), self.optional_deadline())
     }
 
@@ -180,6 +194,12 @@ impl<T: Default> Router<T> {
     pub fn closure(&self) -> Option<Closure> {
         let is_quiet = || self.round.in_flight() == 0 || self.is_blocked();
         self.closure.filter(|_| is_quiet() && self.streaming_link().is_none())
+    }
+
+    /// Whether the connection closes once nothing is in flight.
+    #[cfg(test)]
+    pub(super) fn is_closing(&self) -> bool {
+        self.closure.is_some()
     }
 
     /// What the driver must do. `has_left` means that the client has closed at least its sending
@@ -222,6 +242,13 @@ impl<T: Default> Router<T> {
             || self.awaits(at)
     }
 
+    /// Whether the driver must watch the node of the link at this index for silence.
+    #[inline]
+    pub fn awaits_prompt_reply(&self, at: usize) -> bool {
+        let link = &self.links[at];
+        self.contains_outages && !link.is_idle() && !(self.is_blocked() && link.has_parts())
+    }
+
     /// Whether the oldest request waits for a reply from the link at this index.
     #[inline]
     fn awaits(&self, at: usize) -> bool {
@@ -232,7 +259,9 @@ impl<T: Default> Router<T> {
     /// The bytes of requests that the router keeps.
     pub fn input_bytes(&self) -> usize {
         let unsent: usize = self.links.iter().map(|link| link.out.heap_bytes()).sum();
-        self.parser.capacity() + self.modes.queued_bytes() + self.round.request_bytes + unsent
+        let subscribed = self.modes.subscriptions.as_ref().map_or(0, |it| it.bytes());
+        let kept = self.modes.queued_bytes() + self.round.request_bytes + subscribed;
+        self.parser.capacity() + kept + unsent
     }
 
     /// The bytes that the client has sent of its unanswered requests, without the copies.
@@ -250,7 +279,7 @@ impl<T: Default> Router<T> {
     /// The bytes of replies and pushes that cannot be sent to the client yet.
     pub fn held_bytes(&self) -> usize {
         let behind = self.stream.as_ref().map_or(0, |stream| stream.behind.len());
-        self.partial_bytes + self.round.held() + self.deferred.bytes() + behind
+        self.partial_bytes + self.round.held() + self.deferred.as_ref().map_or(0, Vec::len) + behind
     }
 
     /// The part of [`Router::held_bytes`] that waits for the reply of an earlier request.
@@ -261,15 +290,14 @@ impl<T: Default> Router<T> {
     /// Ends the round, retries it or starts the next one, as far as possible. Returns whether
     /// another call may get further without new input.
     pub fn advance(&mut self, cx: &mut Context<'_>) -> bool {
+        self.contains_outages = cx.settings.gateway_contain_outages;
         if self.stream.is_some() {
             // After a broken frame, the connection only waits for the requests in flight.
             return self.streaming_link().is_none()
                 && self.round.has_optional
                 && self.behind_stream(|router| router.skip_late_parts(cx.now));
         }
-        if let Some(since) = self.modes.gap_since {
-            self.check_gap(cx, since);
-        }
+        self.restore_if_due(cx);
         if self.round.has_optional && self.skip_late_parts(cx.now) {
             return true;
         }
@@ -278,6 +306,7 @@ impl<T: Default> Router<T> {
         }
         if self.is_busy() && self.round.is_done() {
             self.end_round(cx);
+            self.restore_if_due(cx);
         }
         let has_acted = self.closure.is_none()
             && match (self.is_busy(), self.round.probe_end) {
@@ -301,6 +330,7 @@ impl<T: Default> Router<T> {
             return true;
         }
         if self.planned == self.batch.len() && !self.parse(cx) {
+            self.burst_has_effect &= self.parser.buffered() > 0;
             return false;
         }
         let Router { links, batch, parser, layout, modes, round, .. } = self;
@@ -329,8 +359,10 @@ impl<T: Default> Router<T> {
         }
         self.round.request_bytes += bytes as usize;
         // This round may change the links' protocol.
-        self.state_version +=
-            u64::from(self.modes.translates_pushes && self.round.kind == Some(Kind::Subscribe));
+        if self.modes.translates_pushes && self.round.subscribes() {
+            self.state_version += 1;
+            self.deferred = Some(Vec::new());
+        }
         self.first_attempt(cx);
         if last == Planned::Fatal {
             let client = cx.client.shared.id;
@@ -370,46 +402,35 @@ impl<T: Default> Router<T> {
             self.invalidate_all();
         }
         self.retry = None;
+        self.restoration.note_end_of_round();
         self.drop_unusable_links();
     }
 
     /// Applies what a finished request has changed in the connection's state.
     fn apply_effects(&mut self, round: &Round, cx: &mut Context<'_>) {
-        // A change of subscriptions has succeeded on only some shards. Close the
-        // connection, because the client would get pushes from only a part of the cluster.
-        if (1..round.parts.len()).contains(&std::mem::take(&mut self.successes)) {
-            return self.close(Closure::LostLink);
-        }
         // No round waits for changes of state, so they could pile up for a node that does not read.
         let is_backlogged = |link: &Link<T>| link.out.len() as u64 > ROUND_BYTES_MAX;
         if self.links.iter().any(|link| link.remote.will_track && is_backlogged(link)) {
             return self.close(Closure::LostLink);
         }
-        let is_subscribing = round.kind == Some(Kind::Subscribe);
         // On a single shard, REDIRECT may name this connection. The primary does not know an ID
         // from another node, so the client must reconnect to get a new one.
-        if is_subscribing
+        if round.subscribes()
             && !matches!(self.modes.recipient(), Recipient::Own(_))
             && cx.settings.cluster_single_shard
             && self.modes.id.is_some_and(ClientId::has_moved)
         {
             return self.close(Closure::PrimaryChanged);
         }
-        let shard_channels = self.links.iter().map(|link| i64::from(link.remote.shard_channels));
-        std::mem::take(&mut self.deferred).write(
-            is_subscribing,
-            shard_channels.sum(),
-            &mut self.out,
-        );
+        self.change_subscriptions(round, cx);
         let client = &mut *cx.client;
         match round.kind {
-            Some(Kind::Spread) => self.note_gap(cx.now),
+            Some(Kind::Spread) => self.restoration.request(),
             Some(Kind::Wait) => self.modes.wait_limit.note_wait(),
             // The client has sent requests for another database without waiting for the error. None
             // of them may run in the current database.
             Some(Kind::Select(database))
-                if database != i64::from(client.db)
-                    && (self.planned < self.batch.len() || self.parser.has_unparsed()) =>
+                if database != i64::from(client.db) && self.has_unplanned_input() =>
             {
                 self.close(Closure::Ordinary);
             }
@@ -421,28 +442,31 @@ impl<T: Default> Router<T> {
                     let Remote { has_written, acks, .. } = link.remote;
                     link.remote = Remote { has_written, acks, ..Remote::default() };
                 }
+                client.set(ClientFlags::SUBSCRIBED, false);
                 self.user = None;
                 self.follow_session(client);
             }
             _ => {}
         }
-        let is_subscribed = self.links.iter().any(|link| link.remote.is_subscribed());
-        client.set(ClientFlags::SUBSCRIBED, is_subscribed);
-        self.modes.wants_events &= is_subscribed;
-        if !is_subscribed && std::mem::take(&mut self.modes.translates_pushes) {
-            self.state_version += 1;
-        }
+    }
+
+    fn has_unplanned_input(&self) -> bool {
+        self.planned < self.batch.len() || self.parser.has_unparsed()
+    }
+
+    fn link_of(&self, node: Option<NodeId>) -> Option<&Link<T>> {
+        self.links.iter().find(|link| Some(link.node) == node)
     }
 
     /// Passes the state of the home session on to the links. If the user has changed, the links to
     /// other nodes are dropped instead, because a link cannot change its user.
     fn follow_session(&mut self, client: &Client) {
+        self.out.set_proto(client.proto);
         if std::mem::replace(&mut self.user, user_of(client)) != self.user {
             while self.links.len() > 1 {
                 self.drop_link(self.links.len() - 1, Closure::Ordinary);
             }
         }
-        self.out.set_proto(client.proto);
         self.state_version += 1;
         for at in HOME + 1..self.links.len() {
             // A session that tracks needs the protocol for its invalidations.

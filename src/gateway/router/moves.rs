@@ -57,7 +57,8 @@ impl<T: Default> Router<T> {
     /// the end of the wait for its answer. The trunk does the same for a new link.
     fn probe(&mut self, cx: &Context<'_>) -> Option<Millis> {
         let node = self.any_node()?.id;
-        let link = self.links[HOME + 1..].iter_mut().find(|link| link.node == node)?;
+        let link =
+            self.links[HOME + 1..].iter_mut().find(|link| link.node == node && !link.is_silent)?;
         if !link.is_late() {
             let silence = cx.now.since(self.outages.borrow().first_heard_at);
             if silence < SILENCE_MAX || self.round.probe_end.is_some() {

@@ -7,7 +7,7 @@ use crate::commands::gateway::fence::{is_busy, is_retryable};
 use crate::commands::gateway::ids::FOREIGN;
 use crate::gateway::link::Event;
 use crate::gateway::plan::ClientId;
-use crate::gateway::pushes::{self, Push, ShardChange};
+use crate::gateway::pushes::{self, Push};
 use crate::gateway::reply::ABORTED;
 use crate::gateway::retry::{Cause, Refusal};
 use crate::gateway::round::{Kind, Payload, State, Target};
@@ -46,8 +46,12 @@ impl<T: Default> Router<T> {
                 Some(Event::Refused(part, refusal)) => self.on_refusal(at, part, refusal, now),
                 Some(Event::Push(push)) => self.on_push(at, push),
                 Some(Event::TrackingBegan) => self.on_tracking_began(),
-                Some(Event::TrackingFailed) => self.close(Closure::LostLink),
-                None => {}
+                Some(Event::Resubscribed) if !self.restores_subscriptions() => {
+                    self.close(Closure::PrimaryChanged);
+                }
+                Some(Event::StateFailed) => self.close(Closure::LostLink),
+                Some(Event::Revoked) => _ = self.lost_trunks.remove(&self.links[at].node),
+                Some(Event::Resubscribed) | None => {}
             }
             Ok(())
         })?;
@@ -75,13 +79,17 @@ impl<T: Default> Router<T> {
                 self.failing_since.remove(&link.node);
             }
         }
+        if reply.starts_with(b"-NOREPLICAS ") {
+            return self.relay_lack_of_replicas(index, reply);
+        }
+        self.burst_has_effect |= part.traits.class.has_effect();
         match self.round.kind.filter(|_| reply.first() != Some(&b'-')) {
             Some(Kind::Watch) => {
                 link.watches = true;
                 self.modes.add_watch(part.target, link.node);
             }
             Some(Kind::WatchedExec) => link.watches = false,
-            Some(Kind::Subscribe | Kind::Unsubscribe) => self.successes += 1,
+            Some(Kind::Subscription) => self.on_changed(at, index),
             Some(Kind::Tracking) => {
                 self.on_tracking_accepted(at);
                 // The next round sends the OK.
@@ -101,7 +109,7 @@ impl<T: Default> Router<T> {
     }
 
     #[inline(always)]
-    fn deliver(&mut self, index: usize, reply: &[u8]) {
+    pub(super) fn deliver(&mut self, index: usize, reply: &[u8]) {
         match self.discards_replies() {
             true => self.round.set(index, State::Lost),
             false if self.round.is_measuring() => {
@@ -131,7 +139,7 @@ impl<T: Default> Router<T> {
             }
             Payload::Call { was_missing: was_missing @ false, .. } if !is_busy => {
                 *was_missing = true;
-                refusal.cause = Cause::MissingScript;
+                refusal.cause = Cause::Removable;
             }
             // No retry would succeed, as when MULTI is denied or no node has the script.
             payload => {
@@ -143,7 +151,7 @@ impl<T: Default> Router<T> {
         match refusal.cause {
             Cause::Outage(node) => self.outages.borrow_mut().confirm(node, now, now),
             Cause::Redirect(_) => self.outages.borrow_mut().end(node),
-            Cause::Change | Cause::MissingScript => {}
+            Cause::Change | Cause::Removable => {}
         }
         self.refuse(index, || refusal);
         self.round.write_replies(&mut self.out);
@@ -153,23 +161,21 @@ impl<T: Default> Router<T> {
         if self.discards_replies() {
             return;
         }
+        let is_holder = self.is_holder(at);
         let link = &mut self.links[at];
-        let kind = self.round.kind;
-        let is_subscribing = kind == Some(Kind::Subscribe);
-        let is_unsubscribing = kind == Some(Kind::Unsubscribe);
         let is_resp2 = self.out.proto() == Proto::Resp2;
         let translates = self.modes.translates_pushes;
-        // The home session confirms UNSUBSCRIBE for a client without subscriptions.
-        let is_first = self.layout.is_first(link.node)
-            || (is_unsubscribing
-                && at == HOME
-                && self.round.parts.iter().all(|it| it.target == Target::Home));
-        let push = pushes::read(frame, &mut link.remote, is_first);
-        let translated = translates.then(|| pushes::to_resp2(frame));
-        let body = &translated.as_deref().unwrap_or(frame)[1..];
-        let start: &[u8] = if is_resp2 { b"*" } else { b">" };
-        match push {
+        match pushes::read(frame, &mut link.remote, is_holder) {
             Push::Duplicate => return,
+            Push::Confirmation => {
+                if self.round.subscribes() {
+                    self.deferred.get_or_insert_default();
+                }
+                if !link.is_resubscribing() {
+                    self.restoration.request();
+                }
+                return;
+            }
             Push::Tracking | Push::Redirected => {
                 // On a replica, the home session repeats the invalidations of its primary.
                 let is_repeated =
@@ -178,25 +184,15 @@ impl<T: Default> Router<T> {
                     return;
                 }
             }
-            Push::ShardChange { count_len, change, is_end } => {
-                let is_requested = if is_end { is_unsubscribing } else { is_subscribing };
-                // Otherwise the channel's slot has moved. Close the connection, because a client of
-                // a standalone server would not subscribe again without that.
-                let Some(part) = link.next_part().filter(|_| is_requested) else {
-                    return self.close(Closure::PrimaryChanged);
-                };
-                let start = [start, &body[..body.len().saturating_sub(count_len)]].concat();
-                return self.deferred.add_shard_change(ShardChange { part, start, change });
-            }
-            Push::Message | Push::Event => {}
+            Push::Message => {}
         }
-        if is_subscribing || is_unsubscribing {
-            let is_foreign = match push {
-                Push::Tracking => translates,
-                _ => matches!(push, Push::Event | Push::Redirected),
-            };
-            self.deferred.add(&[start, body], is_subscribing, is_foreign);
-        } else if !(kind == Some(Kind::Reset) && self.round.is_done()) {
+        let translated = translates.then(|| pushes::to_resp2(frame));
+        let body = &translated.as_deref().unwrap_or(frame)[1..];
+        let start: &[u8] = if is_resp2 { b"*" } else { b">" };
+        if let Some(deferred) = &mut self.deferred {
+            deferred.extend_from_slice(start);
+            deferred.extend_from_slice(body);
+        } else if !(self.round.kind == Some(Kind::Reset) && self.round.is_done()) {
             self.round.push(link.answered, &[start, body], &mut self.out);
         }
     }

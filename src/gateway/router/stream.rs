@@ -70,7 +70,7 @@ impl<T: Default> Router<T> {
         }
         let is_next = match link.parts().next() {
             Some(part) => self.round.is_relayed_next(part) || self.round.is_measuring(),
-            None => self.is_push_next(at),
+            None => link.is_next_late() || self.is_push_next(at),
         };
         is_next || link.framer.unbuffered.is_some() || self.discards_replies()
     }
@@ -83,7 +83,7 @@ impl<T: Default> Router<T> {
 
     /// Whether the link's next message would go straight to the client.
     fn is_push_next(&self, at: usize) -> bool {
-        !matches!(self.round.kind, Some(Kind::Subscribe | Kind::Unsubscribe | Kind::Reset))
+        !matches!(self.round.kind, Some(Kind::Subscription | Kind::Reset))
             && self.links[at].answered.is_none_or(|request| self.round.is_written(request))
     }
 
@@ -91,10 +91,13 @@ impl<T: Default> Router<T> {
         let link = &self.links[at];
         let start = link.framer.partial();
         let is_next = match (start.first(), link.next_part()) {
-            (Some(b'>'), _) => match pushes::read_message(start, self.layout.is_first(link.node)) {
+            (Some(b'>'), _) => match pushes::read_message(start, self.is_holder(at)) {
                 Some(Push::Duplicate) => return Handling::Discard,
                 message => message.is_some() && self.is_push_next(at),
             },
+            (Some(b'$' | b'=' | b'+' | b'(' | b'*' | b'~' | b'%'), None) if link.is_next_late() => {
+                return Handling::Discard;
+            }
             (Some(b'$' | b'=' | b'+' | b'(' | b'*' | b'~' | b'%'), Some(part)) => {
                 if self.round.is_measuring() {
                     return Handling::Discard;
@@ -123,15 +126,16 @@ impl<T: Default> Router<T> {
         let mut has_passed_push = false;
         if let Some(frame) = &mut self.links[at].framer.unbuffered {
             let end = frame.scanner.frame_end(bytes)?;
-            let part = frame.part;
+            let is_reply = frame.is_reply;
+            let part = self.links[at].next_part().filter(|_| is_reply);
             self.round.count_discarded(part, end.unwrap_or(bytes.len()));
             if is_passed {
                 self.out.raw(&bytes[..end.unwrap_or(bytes.len())]);
             }
             let Some(end) = end else { return Ok(()) };
             bytes = &bytes[end..];
-            has_passed_push = is_passed && part.is_none();
-            self.end_frame(at, part);
+            has_passed_push = is_passed && !is_reply;
+            self.end_frame(at, is_reply);
             (0..self.links.len())
                 .filter(|_| has_passed_push)
                 .for_each(|it| self.leave_unread(it, now));
@@ -157,7 +161,7 @@ impl<T: Default> Router<T> {
         let link = &mut self.links[at];
         let is_push = link.framer.partial().starts_with(b">");
         let part = link.next_part().filter(|_| !is_push);
-        let mut start = link.framer.release(part)?;
+        let mut start = link.framer.release()?;
         self.round.count_discarded(part, start.len());
         self.partial_bytes -= start.len();
         if handling == Handling::Pass {
@@ -172,12 +176,12 @@ impl<T: Default> Router<T> {
         Ok(())
     }
 
-    fn end_frame(&mut self, at: usize, part: Option<usize>) {
+    fn end_frame(&mut self, at: usize, is_reply: bool) {
         self.links[at].framer.unbuffered = None;
         if let Some(mut stream) = self.stream.take_if(|stream| stream.link == Some(at)) {
             stream.behind.drain(|bytes| self.out.raw(bytes));
         }
-        if let Some(part) = part.filter(|_| self.links[at].end_reply()) {
+        if is_reply && let Some(part) = self.links[at].end_reply() {
             self.on_reply(at, part, b"");
         }
     }

@@ -1,11 +1,12 @@
 //! Client-side caching: every node that serves the client's keys must track them.
 //!
 //! A link gets the options before its first request with keys. With BCAST, the client also relies
-//! on nodes to which it sends nothing. A primary that misses the options leaves a *gap*, after
-//! which only a new connection makes the client drop its cache.
+//! on nodes to which it sends nothing. A primary that lacks the options leaves a *gap*, after which
+//! the client must drop its cache.
 
+use super::restore::Remainder;
 use super::{Closure, HOME, Router};
-use crate::base::{Millis, NodeId};
+use crate::base::NodeId;
 use crate::gateway::plan::OK;
 use crate::gateway::pushes::{self, INVALIDATE_ALL};
 use crate::gateway::reply::Reply;
@@ -13,9 +14,6 @@ use crate::gateway::round::{Kind, Payload, Round, Target, Traits};
 use crate::gateway::tracking::{Mode, Options, Recipient};
 use crate::gateway::{Context, Layout};
 use crate::resp::Proto;
-
-/// The interval at which the router tries the primaries of a gap.
-const GAP_CHECK: Millis = Millis(200);
 
 impl<T: Default> Router<T> {
     /// Records that a session has accepted the client's CLIENT TRACKING.
@@ -71,17 +69,20 @@ impl<T: Default> Router<T> {
     }
 
     /// Sends the options to each primary that lacks them and may be reachable.
-    fn track_primaries(&mut self, cx: &Context<'_>) {
+    fn track_primaries(&mut self, cx: &Context<'_>) -> Remainder {
+        let mut remainder = Remainder::AwaitsNode;
         for node in self.untracked() {
             if self.layout.reachable(node).is_some() {
                 let at = self.link_to(node, cx.now);
-                // The fence must stay for the parts in flight.
-                if !self.links[at].has_parts() {
+                if self.links[at].has_parts() {
+                    remainder = Remainder::AwaitsRound;
+                } else {
                     self.update_state(at, cx.client);
                     self.track(at);
                 }
             }
         }
+        remainder
     }
 
     /// Makes a link's session track before its next request, or else closes the connection.
@@ -102,43 +103,37 @@ impl<T: Default> Router<T> {
         }
     }
 
-    /// Closes the connection if a node has begun its broadcast after the client got its OK.
+    /// Makes the client drop its cache, if a node has begun its broadcast after the client's OK.
     #[cold]
     pub(super) fn on_tracking_began(&mut self) {
         let is_in_time = self.round.kind == Some(Kind::Spread)
             && !self.round.is_done()
             && self.modes.gap_since.is_none();
         if self.modes.tracking_mode() == Mode::Broadcast && !is_in_time {
-            self.close(Closure::PrimaryChanged);
+            self.drop_cache(Closure::PrimaryChanged);
         }
     }
 
-    /// Records a gap, if a primary has missed the start of a broadcast.
-    pub(super) fn note_gap(&mut self, now: Millis) {
-        if self.modes.tracking_mode() == Mode::Broadcast && !self.untracked().is_empty() {
-            self.modes.gap_since.get_or_insert(now);
-            self.gap_checked_at = now;
-        }
-    }
-
-    pub(super) fn gap_deadline(&self) -> Option<Millis> {
-        self.modes.gap_since.map(|_| self.gap_checked_at + GAP_CHECK)
-    }
-
-    /// Tries the primaries of a gap again. After `gateway-timeout`, it gives up on one that is not
-    /// marked FAIL, because other gateways' clients may be writing there.
+    /// Tries the primaries that miss a broadcast. After `gateway-timeout`, it gives up on one that
+    /// is not marked FAIL, because other gateways' clients may be writing there.
     #[cold]
-    pub(super) fn check_gap(&mut self, cx: &Context<'_>, since: Millis) {
-        let pause = self.gap_checked_at..self.gap_checked_at + GAP_CHECK;
-        if pause.contains(&cx.now) || self.closure.is_some() {
-            return;
+    pub(super) fn restore_tracking(&mut self, cx: &Context<'_>) -> Remainder {
+        // The end of that round requests another restoration.
+        if self.modes.tracking_mode() != Mode::Broadcast || self.round.kind == Some(Kind::Spread) {
+            return Remainder::Nothing;
         }
-        self.gap_checked_at = cx.now;
-        let is_overdue = cx.now.since(since) >= cx.settings.gateway_timeout;
-        match is_overdue && self.untracked().into_iter().any(|id| self.layout.is_serving(id)) {
-            true => self.close(Closure::CutOff),
-            false => self.track_primaries(cx),
+        let untracked = self.untracked();
+        if untracked.is_empty() {
+            self.modes.gap_since = None;
+            return Remainder::Nothing;
         }
+        let since = self.modes.gap_since.get_or_insert(cx.now);
+        if !untracked.into_iter().any(|id| self.layout.is_serving(id)) {
+            *since = cx.now;
+        } else if cx.now.since(*since) >= cx.settings.gateway_timeout {
+            self.close(Closure::CutOff);
+        }
+        self.track_primaries(cx)
     }
 
     /// Keeps the client's cache valid after a change from the layout `old`.
@@ -149,16 +144,32 @@ impl<T: Default> Router<T> {
             Mode::Broadcast
                 if self.layout.has_primary_unknown_to(old) || self.modes.gap_since.is_some() =>
             {
-                self.close(Closure::PrimaryChanged);
+                self.drop_cache(Closure::PrimaryChanged);
             }
             // A slot's new owner does not know which of its keys the client has cached. With BCAST,
             // its invalidation may have overtaken a reply of the old owner.
             Mode::On | Mode::OptIn | Mode::OptOut | Mode::Broadcast => {
-                self.is_cache_stale = self.is_busy();
-                if self.out.proto() == Proto::Resp3 || !self.is_busy() {
-                    self.invalidate_all();
-                }
+                self.invalidate_around_round()
             }
+        }
+    }
+
+    /// Makes a client that may have missed invalidations drop its cache. A RESP2 client, or one
+    /// that has redirected them to another connection, does so only if its connection closes.
+    pub(super) fn drop_cache(&mut self, closure: Closure) {
+        if self.out.proto() == Proto::Resp3 && self.modes.recipient() != Recipient::OnFirst {
+            self.invalidate_around_round();
+            self.restoration.request();
+        } else {
+            self.close(closure);
+        }
+    }
+
+    /// Invalidates everything now, and again behind the replies that the round holds or awaits.
+    fn invalidate_around_round(&mut self) {
+        self.is_cache_stale = self.is_busy();
+        if self.out.proto() == Proto::Resp3 || !self.is_busy() {
+            self.invalidate_all();
         }
     }
 

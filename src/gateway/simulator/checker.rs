@@ -1,8 +1,10 @@
 //! The checkers of what the nodes run, and of the replies that clients get.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 
 use super::cluster::TAGS;
+use crate::gateway::merge::may_have_run;
 use crate::resp::Value;
 
 /// One key of a request, or one message. Its name is unique, and the nodes' replies repeat it.
@@ -33,6 +35,8 @@ pub enum Expected {
     Wait(Operation),
     /// The reply to CLIENT TRACKING.
     Tracking,
+    /// The confirmation of a subscription to this channel or shard channel.
+    Confirmation(&'static str),
     Text,
 }
 
@@ -48,36 +52,79 @@ pub struct Checker {
     pub logins: BTreeSet<(usize, usize)>,
     /// The writes that no WAIT has covered.
     pub unreplicated: BTreeSet<Operation>,
-    /// The operations that have run, each with the version of its tag at that time.
+    /// The operations that have run, each with the version of its tag at its latest run.
     pub ran: BTreeMap<Operation, u64>,
-    /// The plain reads that have no reply yet. Only those may run again.
-    pub open_reads: BTreeSet<Operation>,
+    /// The number of messages that each channel has had.
+    pub published: u64,
+    /// The number of times that each tag has moved to another node.
+    pub moves: [u64; TAGS.len()],
+    /// A PUBLISH may get the reply 0 without having run, and LOADING stands for a whole pipeline.
+    pub contains_outages: bool,
+    /// The operations of each client's pipelines that have reached the router in one piece.
+    pub pipelines: Vec<(usize, RangeInclusive<usize>)>,
+    /// Those of the pipelines that have got LOADING, so that a library would send them again.
+    resent: Vec<(usize, RangeInclusive<usize>)>,
+    /// The writes and messages that have run.
+    effects: BTreeSet<Operation>,
+    /// The operations that have their replies, each with the moves of its tag until then.
+    answered: BTreeMap<Operation, u64>,
     /// The operations whose clients were told that they have not run.
     disowned: BTreeSet<Operation>,
     /// The latest operation of each client, by tag.
     latest: BTreeMap<(usize, Option<usize>), usize>,
+    /// The latest WAIT of each client that has its reply.
+    waits: BTreeMap<usize, usize>,
 }
 
 impl Checker {
-    pub fn on_run(&mut self, operation: Operation) {
-        let version = operation.tag.map_or(0, |tag| self.versions[tag]);
-        assert!(self.ran.insert(operation, version).is_none(), "{operation:?} has run twice");
-        assert!(!self.disowned.contains(&operation), "{operation:?} has run despite its error");
-        let Operation { client, number, tag } = operation;
-        let own = self.latest.range((client, None)..(client + 1, None));
-        for (&(_, other), &latest) in own {
-            let is_ordered = other == tag || other.is_none() || tag.is_none();
-            assert!(!is_ordered || latest < number, "{operation:?} has run out of order");
+    /// Records a read whose reply can still reach its router. It may have run before.
+    pub fn on_read(&mut self, operation: Operation) {
+        if self.answered.contains_key(&operation) {
+            return;
         }
-        self.latest.insert((client, tag), number);
+        let Operation { client, number, tag } = operation;
+        let later = Operation { client, number, tag: None }..Operation {
+            client: client + 1,
+            number: 0,
+            tag: None,
+        };
+        let sees_later = self.effects.range(later).any(|it| it.tag == tag);
+        assert!(!sees_later, "{operation:?} has seen a later write");
+        self.record(operation);
     }
 
-    /// Forgets the runs of a client's unanswered reads, whose replies its router has discarded.
-    pub fn on_repeat(&mut self, client: usize) {
-        self.ran.retain(|it, _| it.client != client || !self.open_reads.contains(it));
-        self.latest.retain(|key, _| key.0 != client);
-        let own = self.ran.keys().filter(|it| it.client == client);
-        self.latest.extend(own.map(|it| ((client, it.tag), it.number)));
+    /// Records a write or a message. One that runs after its reply is *late*.
+    pub fn on_run(&mut self, operation: Operation) {
+        assert!(self.effects.insert(operation), "{operation:?} has run twice");
+        assert!(!self.disowned.contains(&operation), "{operation:?} has run despite its error");
+        let Operation { client, number, tag } = operation;
+        let is_resent = self.resent.iter().any(|it| it.0 == client && it.1.contains(&number));
+        assert!(!is_resent, "{operation:?} would be repeated after LOADING");
+        let is_late = self.answered.contains_key(&operation);
+        for (&(_, other), &latest) in self.latest.range((client, None)..(client + 1, None)) {
+            let is_ordered = if other.is_none() || tag.is_none() { !is_late } else { other == tag };
+            assert!(!is_ordered || latest < number, "{operation:?} has run out of order");
+        }
+        self.record(operation);
+        if tag.is_some() && self.waits.get(&client).is_none_or(|&wait| wait < number) {
+            self.unreplicated.insert(operation);
+        }
+    }
+
+    fn record(&mut self, operation: Operation) {
+        self.ran.insert(operation, operation.tag.map_or(0, |tag| self.versions[tag]));
+        let latest = self.latest.entry((operation.client, operation.tag)).or_default();
+        *latest = operation.number.max(*latest);
+    }
+
+    /// Whether an operation is late, and its tag has moved since its reply. A real node runs or
+    /// refuses a waiting request before it can lose a slot and get it back.
+    pub fn has_expired(&self, operation: Operation) -> bool {
+        self.answered.get(&operation).is_some_and(|&moves| moves != self.moves_of(operation))
+    }
+
+    fn moves_of(&self, operation: Operation) -> u64 {
+        operation.tag.map_or(0, |tag| self.moves[tag])
     }
 
     pub fn check_user(&self, operation: Operation, user: usize) {
@@ -104,6 +151,7 @@ impl Checker {
                 assert!(versions.is_none_or(|it| it.0 == it.1), "{watch:?} has missed a write");
             }
             (Expected::Wait(wait), Value::Int(_) | Value::Error(_)) => {
+                self.waits.insert(wait.client, wait.number);
                 let before = self.unreplicated.len();
                 self.unreplicated.retain(|it| it.client != wait.client || it.number > wait.number);
                 let is_true = *reply != Value::Int(1) || self.unreplicated.len() == before;
@@ -117,21 +165,37 @@ impl Checker {
 
     fn check(&mut self, outcome: &Outcome, reply: &Value) {
         let Outcome { operations, is_write, .. } = outcome;
-        for operation in operations {
-            self.open_reads.remove(operation);
+        for &operation in operations {
+            self.answered.insert(operation, self.moves_of(operation));
         }
         let Some(error) = reply.error().map(String::from_utf8_lossy) else {
             assert!(*reply == outcome.reply, "{operations:?} has got another request's reply");
-            let has_run = operations.iter().all(|operation| self.ran.contains_key(operation));
+            let may_be_lost = |it: &Operation| self.contains_outages && it.tag.is_none();
+            let has_run = operations.iter().all(|it| self.ran.contains_key(it) || may_be_lost(it));
             return assert!(has_run, "{operations:?} was answered, but has not run");
         };
         let code = error.split(' ').next().unwrap_or_default();
         assert!(self.allowed_errors.contains(&code), "unexpected error: {error}");
         assert!(operations.iter().all(|it| it.tag.is_some()), "a message has failed: {error}");
         self.errors += 1;
-        if *is_write && code != "NOACK" {
+        if !is_write {
+            operations.iter().for_each(|operation| _ = self.ran.remove(operation));
+        } else if !may_have_run(format!("-{error}").as_bytes()) {
             self.disown(operations);
         }
+        if code == "LOADING" && self.contains_outages {
+            self.resend_pipeline(operations[0]);
+        }
+    }
+
+    /// Checks that a library could send the pipeline of this operation again.
+    fn resend_pipeline(&mut self, Operation { client, number, .. }: Operation) {
+        let own = self.pipelines.iter().find(|it| it.0 == client && it.1.contains(&number));
+        let Some((_, numbers)) = own else { return };
+        let effect =
+            self.effects.iter().find(|it| it.client == client && numbers.contains(&it.number));
+        assert!(effect.is_none(), "{effect:?} would be repeated after LOADING");
+        self.resent.push((client, numbers.clone()));
     }
 
     fn disown(&mut self, operations: &[Operation]) {

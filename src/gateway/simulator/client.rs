@@ -1,12 +1,14 @@
 //! A model client: it sends random pipelines, and has their replies checked.
 
 use std::collections::VecDeque;
+use std::ops::RangeInclusive;
 
 use bytes::BytesMut;
 
 use super::cache::Cache;
 use super::checker::{Checker, Expected, Operation, Outcome};
 use super::cluster::TAGS;
+use super::subscriber::{CHANNEL, Subscriber};
 use crate::base::Rng;
 use crate::resp::{ReplyDecoder, Value, encode_command};
 use crate::script::hex_digest;
@@ -28,6 +30,10 @@ pub fn parse_key(key: &[u8]) -> (Operation, Value) {
     (Operation { client, number, tag }, Value::bulk(&[key, &vec![0; len]].concat()))
 }
 
+pub fn is_read(command: &[u8]) -> bool {
+    matches!(command, b"GET" | b"MGET" | b"WATCH")
+}
+
 pub fn digest(script: &[u8]) -> [u8; 40] {
     hex_digest(&<sha1::Sha1 as sha1::Digest>::digest(script).into())
 }
@@ -41,35 +47,50 @@ pub struct Client {
     input: BytesMut,
     decoder: ReplyDecoder,
     operations: usize,
-    /// The operations of the GETs and MGETs in the pipeline that is being sent.
-    reads: Vec<Operation>,
+    /// The number of AUTH requests so far.
+    pub logins: usize,
     has_sent_script: bool,
     /// The number of pipelines that it has yet to send.
     pub pipelines: usize,
-    pub is_subscriber: bool,
-    pub is_subscribed: bool,
-    pub messages: usize,
+    /// The client sends nothing but its subscriptions.
+    pub is_dedicated: bool,
+    pub subscriber: Option<Subscriber>,
     pub answered: usize,
 }
 
 impl Client {
-    pub fn new(id: usize, is_subscriber: bool) -> Client {
-        let subscription = is_subscriber.then(|| encode_command(&["SUBSCRIBE", "news"]));
-        Client {
+    pub fn new(id: usize, rng: &mut Rng) -> Client {
+        let is_dedicated = rng.chance(0.2);
+        let mut client = Client {
             id,
             cache: None,
-            unsent: subscription.unwrap_or_default(),
+            unsent: Vec::new(),
             expected: VecDeque::new(),
             input: BytesMut::new(),
             decoder: ReplyDecoder::new(),
             operations: 0,
-            reads: Vec::new(),
+            logins: 0,
             has_sent_script: false,
-            pipelines: if is_subscriber { 0 } else { 8 },
-            is_subscriber,
-            is_subscribed: false,
-            messages: 0,
+            pipelines: if is_dedicated { 0 } else { 8 },
+            is_dedicated,
+            subscriber: None,
             answered: 0,
+        };
+        if is_dedicated || rng.chance(0.2) {
+            client.subscribe(rng);
+        }
+        client
+    }
+
+    fn subscribe(&mut self, rng: &mut Rng) {
+        if !self.is_dedicated {
+            self.send_setting(&["HELLO", "3"]);
+        }
+        self.subscriber = Some(Subscriber::default());
+        let shard_channel = rng.chance(0.5).then(|| ("SSUBSCRIBE", TAGS[rng.index(TAGS.len())]));
+        for (command, name) in [("SUBSCRIBE", CHANNEL)].into_iter().chain(shard_channel) {
+            self.unsent.extend(encode_command(&[command, name]));
+            self.expected.push_back(Expected::Confirmation(name));
         }
     }
 
@@ -77,14 +98,17 @@ impl Client {
         self.pipelines == 0 && self.expected.is_empty() && self.unsent.is_empty()
     }
 
-    /// Sends the next pipeline, usually once the previous one is answered.
-    pub fn send(&mut self, rng: &mut Rng, checker: &mut Checker) {
+    /// Sends the next pipeline, usually once the previous one is answered. Returns the numbers of
+    /// its operations.
+    pub fn send(&mut self, rng: &mut Rng, checker: &mut Checker) -> Option<RangeInclusive<usize>> {
         if self.pipelines == 0 || !(self.expected.is_empty() || rng.chance(0.002)) {
-            return;
+            return None;
         }
+        let first = self.operations + 1;
         self.pipelines -= 1;
         if rng.chance(0.05) {
             let user = self.next_operation(None).number;
+            self.logins += 1;
             checker.logins.insert((self.id, user));
             self.send_setting(&["AUTH", &user.to_string(), "password"]);
         }
@@ -98,7 +122,7 @@ impl Client {
             }
         }
         (0..=rng.below(8)).for_each(|_| self.send_request(rng));
-        checker.open_reads.extend(self.reads.drain(..));
+        Some(first..=self.operations)
     }
 
     fn send_setting(&mut self, args: &[&str]) {
@@ -199,10 +223,7 @@ impl Client {
             "MGET" => Value::Array(values),
             _ => values.remove(0),
         };
-        if matches!(name, "GET" | "MGET") {
-            self.reads.extend(&operations);
-        }
-        Outcome { reply, operations, is_write: name != "MGET" }
+        Outcome { reply, operations, is_write: !is_read(name.as_bytes()) }
     }
 
     fn publish(&mut self) -> Outcome {
@@ -215,17 +236,26 @@ impl Client {
         self.input.extend_from_slice(bytes);
         while let Some(reply) = self.decoder.decode(&mut self.input).expect("RESP") {
             self.answered += 1;
-            if self.is_subscriber {
-                let kind = reply.items().and_then(|items| items.first()?.text());
-                self.is_subscribed |= kind == Some(b"subscribe");
-                self.messages += usize::from(kind == Some(b"message"));
-            } else if let Value::Push(items) = &reply {
-                self.cache.as_mut().expect("the client tracks").invalidate(&items[1]);
-            } else {
-                let expected = self.expected.pop_front().expect("a request");
-                checker.on_reply(&expected, &reply);
-                self.cache.iter_mut().for_each(|cache| cache.on_reply(&expected, &reply, checker));
+            let items = reply.items().unwrap_or_default();
+            match items.first().and_then(Value::text).unwrap_or_default() {
+                b"invalidate" => self.cache.as_mut().expect("it tracks").invalidate(&items[1]),
+                b"message" | b"smessage" => self.subscriber().on_message(items),
+                kind if kind.ends_with(b"subscribe") => match self.expected.pop_front() {
+                    Some(Expected::Confirmation(name)) => {
+                        self.subscriber().on_confirmation(name, &reply, checker);
+                    }
+                    _ => panic!("{reply:?} was not requested"),
+                },
+                _ => {
+                    let expected = self.expected.pop_front().expect("a request");
+                    checker.on_reply(&expected, &reply);
+                    self.cache.iter_mut().for_each(|it| it.on_reply(&expected, &reply, checker));
+                }
             }
         }
+    }
+
+    fn subscriber(&mut self) -> &mut Subscriber {
+        self.subscriber.as_mut().expect("the client subscribes")
     }
 }

@@ -17,6 +17,8 @@ pub enum Health {
     Up,
     /// It runs no request, as during a pause, but its trunks work.
     Slow,
+    /// A long command stops its trunks, but it answers on the bus.
+    Busy,
     Loading,
     /// Its sockets stay open, but nothing moves.
     Hung,
@@ -94,12 +96,6 @@ impl Cluster {
         self.migration.map(|it| it.0)
     }
 
-    /// The primary that must have the subscriptions.
-    pub fn first(&self) -> usize {
-        let mut owners = (0..TAGS.len()).map(|tag| self.owner(tag));
-        owners.find(|&node| self.nodes[node].mark != Mark::Fail).unwrap_or(self.owner(0))
-    }
-
     pub fn view(&self, template: &ClusterView, me: usize) -> ClusterView {
         let nodes = self.nodes.iter().enumerate().map(|(index, node)| ViewNode {
             id: node.id,
@@ -149,8 +145,8 @@ impl Cluster {
             4 => self.paused = self.paused.xor(Some(tag)),
             5 => self.nodes[node].scripts.clear(),
             _ => match &mut self.nodes[node].health {
-                health @ Health::Up => *health = Health::Slow,
-                health @ Health::Slow => *health = Health::Up,
+                health @ Health::Up => *health = [Health::Slow, Health::Busy][rng.index(2)],
+                health @ (Health::Slow | Health::Busy) => *health = Health::Up,
                 _ => {}
             },
         }
@@ -176,8 +172,10 @@ impl Cluster {
         let index = rng.index(NODES);
         let node = &mut self.nodes[index];
         match (node.health, node.mark) {
-            (Health::Up | Health::Slow, _) if node.has_gateway => node.health = Health::Loading,
-            (Health::Up | Health::Slow, _) => {
+            (Health::Up | Health::Slow | Health::Busy, _) if node.has_gateway => {
+                node.health = Health::Loading
+            }
+            (Health::Up | Health::Slow | Health::Busy, _) => {
                 node.health = [Health::Loading, Health::Hung, Health::Dead][rng.index(3)];
             }
             (Health::Hung | Health::Dead, Mark::None) if rng.chance(0.8) => node.mark = Mark::Pfail,
@@ -190,14 +188,17 @@ impl Cluster {
         self.version += 1;
     }
 
-    /// Ends all changes and failures. With `leaves_one_dead`, one primary is dead for good.
-    pub fn settle(&mut self, leaves_one_dead: bool, rng: &mut Rng) {
+    /// Ends all changes and failures. With `lasting`, one primary keeps that health for good.
+    pub fn settle(&mut self, lasting: Option<Health>, rng: &mut Rng) {
         self.finish_migration();
         self.paused = None;
         self.nodes.iter_mut().for_each(Node::recover);
         let victim = &mut self.nodes[self.primaries[rng.index(SHARDS)]];
-        if leaves_one_dead && !victim.has_gateway {
-            victim.health = Health::Dead;
+        // A link to an old node has no heartbeat, so its silence goes unnoticed.
+        let is_possible =
+            |&health: &Health| !(victim.has_gateway || (victim.is_old && health == Health::Hung));
+        if let Some(health) = lasting.filter(is_possible) {
+            victim.health = health;
             victim.mark = [Mark::None, Mark::Pfail, Mark::Fail][rng.index(3)];
         }
         self.version += 1;
@@ -205,6 +206,10 @@ impl Cluster {
 }
 
 impl Node {
+    pub fn answers_on_bus(&self) -> bool {
+        !matches!(self.health, Health::Hung | Health::Dead)
+    }
+
     fn recover(&mut self) {
         if self.health == Health::Dead {
             self.scripts.clear();

@@ -19,7 +19,7 @@ use crate::base::Millis;
 use crate::cluster::ClusterView;
 use crate::commands::Table;
 use crate::gateway::router::HELD_MAX;
-use crate::gateway::trunk::{End, LinkId};
+use crate::gateway::trunk::{End, LinkId, silence};
 use crate::gateway::{Context, HOME, Layout, LinkFailure, Next, Outages, Router};
 use crate::resp::{BufferPool, Proto};
 use crate::state::clients::client::Origin;
@@ -38,6 +38,8 @@ pub struct Gateway {
     version: u64,
     outages: Rc<RefCell<Outages>>,
     trunks: BTreeMap<usize, SharedWire>,
+    /// When the worker next watches its trunks for silence.
+    watch_at: Millis,
 }
 
 impl Gateway {
@@ -50,7 +52,15 @@ impl Gateway {
         let layout = Rc::new(Layout::new(Arc::new(env.cluster.view(template, node)), None));
         let outages = Rc::default();
         let trunks = BTreeMap::new();
-        Gateway { node, server, layout, version: env.cluster.version, outages, trunks }
+        Gateway {
+            node,
+            server,
+            layout,
+            version: env.cluster.version,
+            outages,
+            trunks,
+            watch_at: env.now,
+        }
     }
 
     /// The number of retries of all connections.
@@ -72,6 +82,24 @@ impl Gateway {
             self.outages.take();
         }
         self.outages.borrow_mut().follow(&self.layout, &env.settings, env.now);
+        let watches = env.settings.gateway_contain_outages && env.now >= self.watch_at;
+        if watches {
+            self.watch_at = env.now + Millis(silence::TICK.as_millis() as u64);
+        }
+        for wire in env.wires.iter().filter(|it| it.borrow().from == self.node) {
+            let wire = &mut *wire.borrow_mut();
+            let node = &env.cluster.nodes[wire.node];
+            if self.layout.reachable(node.id).is_none() {
+                wire.cut();
+            } else if watches && wire.gateway_end.name.is_some() && !wire.gateway_end.is_lost() {
+                let has_answered = node.answers_on_bus() && env.flaw != Some(Flaw::BusIsIgnored);
+                wire.gateway_end
+                    .watch(env.settings.outage_timeout().to_duration(), || has_answered);
+                if !env.is_disturbed {
+                    wire.gateway_end.probe(); // the heartbeat
+                }
+            }
+        }
     }
 
     /// Opens a link. `None` means that the node does not answer.
@@ -88,7 +116,9 @@ impl Gateway {
             (_, Health::Hung) => return Ok(None),
             (_, Health::Dead) => return Err(LinkFailure::Unreachable("refused".to_owned())),
             _ => {
-                let wire = Rc::new(RefCell::new(Wire::new(node, node == self.node)));
+                env.trunks_opened += 1;
+                let name = (!is_private).then_some(env.trunks_opened);
+                let wire = Rc::new(RefCell::new(Wire::new(self.node, node, name)));
                 env.wires.push(Rc::clone(&wire));
                 self.trunks.insert(node, Rc::clone(&wire));
                 wire
@@ -106,6 +136,12 @@ struct OpenLink {
     unsent: BytesMut,
 }
 
+impl OpenLink {
+    fn loss(&self) -> LinkFailure {
+        LinkFailure::Lost { trunk: self.wire.borrow().gateway_end.name }
+    }
+}
+
 impl Drop for OpenLink {
     fn drop(&mut self) {
         self.wire.borrow_mut().gateway_end.close(self.id, true);
@@ -120,6 +156,9 @@ enum Transport {
     Opening(Millis),
     Open(OpenLink),
 }
+
+/// Whether the visit of a link has made progress, or else the link's failure.
+type Visited = Result<bool, LinkFailure>;
 
 /// The result of a connection's turn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -138,6 +177,9 @@ pub struct Connection {
     pub has_left: bool,
     /// The router has declined to read a link.
     pub was_throttled: bool,
+    pub was_silent: bool,
+    /// The router has had a reason to close the connection although outages are contained.
+    pub has_excuse: bool,
     home: state::Client,
     router: Router<Transport>,
     /// The gateway's number of retries when the router was last idle.
@@ -154,6 +196,8 @@ impl Connection {
             is_stalled: false,
             has_left: false,
             was_throttled: false,
+            was_silent: false,
+            has_excuse: false,
             router: Router::new(Rc::clone(&gateway.layout), Rc::clone(&gateway.outages), &home),
             home,
             retries_before: 0,
@@ -162,6 +206,15 @@ impl Connection {
 
     pub fn is_done(&self) -> bool {
         self.client.is_done() && !self.router.is_busy()
+    }
+
+    /// Whether the router restores the client's subscriptions.
+    pub fn is_shared(&self) -> bool {
+        self.router.restores_subscriptions()
+    }
+
+    pub fn is_blocked(&self) -> bool {
+        self.router.is_blocked()
     }
 
     pub fn turn(&mut self, gateway: &mut Gateway, env: &mut Environment) -> Turn {
@@ -173,21 +226,26 @@ impl Connection {
             None if env.rng.chance(0.1) => 1,
             None => usize::MAX,
         });
-        self.client.send(&mut env.rng, &mut env.checker);
+        let pipeline = self.client.send(&mut env.rng, &mut env.checker);
         let len = portion(self.client.unsent.len(), &mut env.rng);
         self.router.parser.feed(self.client.unsent.drain(..len).as_slice());
+        let whole = pipeline.filter(|_| self.client.unsent.is_empty());
+        env.checker.pipelines.extend(whole.map(|numbers| (self.client.id, numbers)));
         if !Rc::ptr_eq(&gateway.layout, self.router.layout()) {
-            let is_open = |transport: &Transport| matches!(transport, Transport::Open(_));
-            self.router.adopt(Rc::clone(&gateway.layout), env.now, is_open);
+            let loss = |transport: &Transport| match transport {
+                Transport::Open(link) => Some(link.loss()),
+                Transport::None | Transport::Opening(_) => None,
+            };
+            let layout = Rc::clone(&gateway.layout);
+            self.with_router(gateway, env, |router, cx| router.adopt(layout, cx, loss));
         }
         let mut has_progressed = len > 0;
         if self.router.measured().is_some() && (!env.is_disturbed || env.rng.chance(0.5)) {
-            env.checker.on_repeat(self.client.id);
             self.router.repeat();
         }
-        has_progressed |= self.each_link(env, |connection, at, env| connection.read(at, env));
+        has_progressed |= self.each_link(gateway, env, Connection::read);
         self.advance(gateway, env);
-        has_progressed |= self.each_link(env, |it, at, env| it.write(at, gateway, env));
+        has_progressed |= self.each_link(gateway, env, Connection::write);
         has_progressed |= !self.router.out.is_empty();
         self.router.out.drain(|bytes| self.client.receive(bytes, &mut env.checker));
         let held = self.router.held_bytes();
@@ -198,7 +256,7 @@ impl Connection {
         has_progressed |= self.router.measured().is_some();
         match self.router.next(self.has_left) {
             Next::Finish
-                if self.client.is_subscriber && env.flaw == Some(Flaw::ClosingIsIgnored) => {}
+                if self.client.is_dedicated && env.flaw == Some(Flaw::ClosingIsIgnored) => {}
             Next::Finish | Next::Close => return Turn::Closed,
             Next::CloseIfBlocked => self.abandon_links(),
             Next::Continue | Next::Idle => {}
@@ -215,6 +273,17 @@ impl Connection {
                 self.home.become_user(Arc::new(user));
             }
         }
+        self.with_router(gateway, env, |router, cx| while router.advance(cx) {});
+    }
+
+    fn with_router(
+        &mut self,
+        gateway: &Gateway,
+        env: &mut Environment,
+        step: impl FnOnce(&mut Router<Transport>, &mut Context<'_>),
+    ) {
+        let was_open = !self.router.is_closing();
+        let is_exposed = self.router.is_blocked() || self.router.streaming_link().is_some();
         let cx = &mut Context {
             server: &gateway.server,
             settings: &env.settings,
@@ -224,32 +293,46 @@ impl Connection {
             rng: &mut env.rng,
             now: env.now,
         };
-        while self.router.advance(cx) {}
+        step(&mut self.router, cx);
+        let is_exposed = is_exposed || (self.client.subscriber.is_some() && !self.is_shared());
+        self.has_excuse |= is_exposed && was_open && self.router.is_closing();
     }
 
     /// Visits each link, and reports its failure. Returns whether a visit has made progress.
     fn each_link(
         &mut self,
+        gateway: &mut Gateway,
         env: &mut Environment,
-        mut visit: impl FnMut(&mut Self, usize, &mut Environment) -> Result<bool, LinkFailure>,
+        visit: impl Fn(&mut Self, usize, &mut Gateway, &mut Environment) -> Visited,
     ) -> bool {
         let mut has_progressed = false;
         for at in (HOME..self.router.links.len()).rev() {
-            has_progressed |= visit(self, at, env).unwrap_or_else(|failure| {
+            has_progressed |= visit(self, at, gateway, env).unwrap_or_else(|failure| {
                 let failure = match (failure, env.flaw) {
-                    (LinkFailure::Lost, Some(Flaw::LostRequestsAreRetried)) => {
+                    (LinkFailure::Lost { .. }, Some(Flaw::LostRequestsAreRetried)) => {
                         LinkFailure::Unreachable("lost".to_owned())
                     }
                     (failure, _) => failure,
                 };
-                self.router.fail(at, &failure, env.now);
+                self.with_router(gateway, env, |router, cx| router.fail(at, &failure, cx));
+                if env.flaw == Some(Flaw::RestorationsAreConfirmed) {
+                    self.router.out.raw(b">1\r\n$9\r\nsubscribe\r\n");
+                }
                 true
             });
         }
         has_progressed
     }
 
-    fn read(&mut self, at: usize, env: &mut Environment) -> Result<bool, LinkFailure> {
+    fn read(
+        &mut self,
+        at: usize,
+        gateway: &mut Gateway,
+        env: &mut Environment,
+    ) -> Result<bool, LinkFailure> {
+        if self.follow_silence(at, gateway, env) {
+            return Ok(true);
+        }
         if !self.router.wants(at) && env.flaw != Some(Flaw::AllLinksAreRead) {
             self.was_throttled = true;
             return Ok(false);
@@ -265,11 +348,13 @@ impl Connection {
         }
         let Transport::Open(link) = &mut self.router.links[at].transport else { return Ok(false) };
         if link.unread.is_empty() {
-            match link.wire.borrow_mut().gateway_end.read(link.id, Waker::noop()) {
+            let read = link.wire.borrow_mut().gateway_end.read(link.id, Waker::noop());
+            match read {
                 Poll::Pending => return Ok(false),
                 Poll::Ready(Ok(bytes)) => link.unread.extend_from_slice(&bytes),
                 Poll::Ready(Err(End::Closed)) if at == HOME => return Err(LinkFailure::Ended),
-                Poll::Ready(Err(End::Closed)) => return Err(LinkFailure::Lost),
+                Poll::Ready(Err(End::Closed)) => return Err(LinkFailure::Closed),
+                Poll::Ready(Err(End::Lost)) => return Err(link.loss()),
                 Poll::Ready(Err(End::Refused(_))) => {
                     return Err(LinkFailure::Unreachable("outdated".to_owned()));
                 }
@@ -280,12 +365,28 @@ impl Connection {
         Ok(true)
     }
 
+    /// Returns whether the link's node has become silent, or has answered again.
+    fn follow_silence(&mut self, at: usize, gateway: &Gateway, env: &mut Environment) -> bool {
+        let link = &self.router.links[at];
+        let Transport::Open(open) = &link.transport else { return false };
+        let is_silent = open.wire.borrow().gateway_end.is_silent()
+            && open.wire.borrow_mut().gateway_end.unread(open.id) + open.unread.len() == 0
+            && env.flaw != Some(Flaw::SilenceIsIgnored);
+        let has_changed = is_silent != link.is_silent();
+        if has_changed {
+            self.was_silent = true;
+            self.with_router(gateway, env, |router, cx| router.set_silent(at, is_silent, cx));
+        }
+        has_changed
+    }
+
     fn write(
         &mut self,
         at: usize,
         gateway: &mut Gateway,
         env: &mut Environment,
     ) -> Result<bool, LinkFailure> {
+        let is_awaited = self.router.awaits_prompt_reply(at);
         let link = &mut self.router.links[at];
         if let Transport::None = link.transport {
             let left = gateway.outages.borrow().time_left(Some(link.node), &env.settings, env.now);
@@ -301,6 +402,7 @@ impl Connection {
             }
         }
         let Transport::Open(open) = &mut link.transport else { return Ok(false) };
+        open.wire.borrow_mut().gateway_end.set_awaited(open.id, is_awaited);
         link.out.drain(|bytes| open.unsent.extend_from_slice(bytes));
         if open.unsent.is_empty() {
             return Ok(false);

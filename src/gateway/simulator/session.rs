@@ -5,10 +5,12 @@ use std::collections::BTreeSet;
 use bytes::{Bytes, BytesMut};
 
 use super::checker::Operation;
-use super::client::{digest, parse_key};
-use super::cluster::Obstacle;
+use super::client::{digest, is_read, parse_key};
+use super::cluster::{Obstacle, TAGS};
+use super::subscriber::CHANNEL;
 use super::world::{Environment, Flaw};
 use crate::base::NodeId;
+use crate::commands::gateway::fence::FENCED_TEXT;
 use crate::resp::{Encoder, ReplyDecoder, Value};
 
 type Args = Vec<Bytes>;
@@ -43,7 +45,13 @@ pub struct Session {
     pub out: Encoder,
     is_fenced: bool,
     is_asking: bool,
-    pub is_subscribed: bool,
+    /// The name of its trunk.
+    trunk: Option<i64>,
+    /// The gateway has given up its trunk, so no reply arrives.
+    pub is_cut_off: bool,
+    is_subscribed: bool,
+    /// The tag whose shard channel is subscribed.
+    shard_channel: Option<usize>,
     queued: Option<Vec<Args>>,
     /// The scripts that PEER SCRIPT has supplied. No flush comes between that and their use.
     supplied: BTreeSet<[u8; 40]>,
@@ -56,9 +64,14 @@ fn keys(args: &Args) -> Vec<&Bytes> {
         b"MSET" => args[1..].iter().step_by(2).collect(),
         b"EVAL" | b"EVALSHA" => vec![&args[3]],
         b"PUBLISH" => vec![&args[2]],
-        b"SUBSCRIBE" | b"WAIT" | b"CLIENT" | b"AUTH" | b"HELLO" => Vec::new(),
+        b"WAIT" | b"CLIENT" | b"AUTH" | b"HELLO" => Vec::new(),
+        name if name.ends_with(b"SUBSCRIBE") => Vec::new(),
         _ => vec![&args[1]],
     }
+}
+
+fn tag_of(shard_channel: &[u8]) -> usize {
+    TAGS.iter().position(|tag| tag.as_bytes() == shard_channel).expect("a tag")
 }
 
 fn number(text: &[u8]) -> usize {
@@ -67,7 +80,7 @@ fn number(text: &[u8]) -> usize {
 
 impl Session {
     /// `login` has the numbers of the client and of its user.
-    pub fn new(node: usize, is_home: bool, login: &[u8]) -> Session {
+    pub fn new(node: usize, is_home: bool, trunk: Option<i64>, login: &[u8]) -> Session {
         let login: Vec<_> = login.split(|&byte| byte == b' ').map(number).collect();
         let mut out = Encoder::default();
         out.serve_gateway();
@@ -84,7 +97,10 @@ impl Session {
             out,
             is_fenced: false,
             is_asking: false,
+            trunk,
+            is_cut_off: false,
             is_subscribed: false,
+            shard_channel: None,
             queued: None,
             supplied: BTreeSet::new(),
             blocked: None,
@@ -97,6 +113,9 @@ impl Session {
 
     /// Runs one request. Returns false if it has none.
     pub fn step(&mut self, env: &mut Environment) -> bool {
+        if self.follow_slot(env) {
+            return true;
+        }
         if let Some(args) = self.blocked.take() {
             match self.obstacle(env, &args) {
                 Some((error, _)) => self.out.refusal(error.as_bytes(), b"", None),
@@ -129,6 +148,8 @@ impl Session {
                 self.watch.take_if(|_| args[4] == "1");
             }
             b"STATE" => self.identity.is_resp3 = args[3] == "3",
+            b"REVOKE" if env.flaw == Some(Flaw::RevocationIsIgnored) => {}
+            b"REVOKE" => env.revoked.extend(args[2..].iter().map(|name| number(name) as i64)),
             b"ACKS" => return self.out.int(0),
             b"SCRIPT" if node.is_old => return self.out.error("ERR unknown subcommand"),
             b"SCRIPT" if env.flaw == Some(Flaw::ScriptsAreIgnored) => {}
@@ -146,7 +167,11 @@ impl Session {
         let watch = self.watch.take_if(|_| args[0] == "EXEC");
         let is_touched = watch.is_some_and(|(tag, version)| env.checker.versions[tag] != version);
         let obstacle = match (&args[0][..], &queued) {
-            _ if self.is_fenced => Some(("TRYAGAIN fenced", None)),
+            _ if self.is_fenced => Some((FENCED_TEXT, None)),
+            _ if self.trunk.is_some_and(|it| env.revoked.contains(&it)) => {
+                Some(("TRYAGAIN revoked", None))
+            }
+            (name, _) if name.ends_with(b"UNSUBSCRIBE") && self.is_home => None,
             (b"MULTI" | b"INFO" | b"AUTH" | b"HELLO", _) => None,
             (b"CLIENT" | b"PUBLISH", _) if self.is_home => None,
             (b"CLIENT", _) if !env.cluster.nodes[self.node].is_old => None,
@@ -183,6 +208,7 @@ impl Session {
                 }
                 self.out.int(1);
             }
+            (name, _) if name.ends_with(b"SUBSCRIBE") => self.change_subscriptions(&args),
             (b"BLPOP", _) => self.blocked = Some(args),
             _ if refuses_script => {
                 self.refuse(env, ("NOSCRIPT here", None), &args);
@@ -218,7 +244,11 @@ impl Session {
     }
 
     fn record(&mut self, env: &mut Environment, name: &[u8], operation: Operation) {
-        env.checker.on_run(operation);
+        match is_read(name) {
+            true if self.is_cut_off => {}
+            true => env.checker.on_read(operation),
+            false => env.checker.on_run(operation),
+        }
         env.checker.check_user(operation, self.identity.user);
         let Some(tag) = operation.tag else { return };
         if let Tracked::Tags(tags) = &mut self.tracked {
@@ -227,14 +257,19 @@ impl Session {
         match name {
             b"GET" | b"MGET" => {}
             b"WATCH" => self.watch = Some((tag, env.checker.versions[tag])),
-            _ => {
-                self.writes.push(operation);
-                env.checker.unreplicated.insert(operation);
-            }
+            _ => self.writes.push(operation),
         }
     }
 
     fn obstacle(&self, env: &Environment, args: &Args) -> Option<Obstacle> {
+        if args[0] == "SSUBSCRIBE" {
+            let owner = env.cluster.owner(tag_of(&args[1]));
+            return (owner != self.node)
+                .then(|| ("MOVED there", Some(env.cluster.nodes[owner].id)));
+        }
+        if keys(args).into_iter().any(|key| env.checker.has_expired(parse_key(key).0)) {
+            return Some(("TRYAGAIN expired", None));
+        }
         let tags: BTreeSet<_> = keys(args).into_iter().map(|key| parse_key(key).0.tag).collect();
         assert!(tags.len() <= 1, "{args:?} has keys of several slots");
         env.cluster.obstacle(self.node, tags.into_iter().next().flatten(), self.is_asking)
@@ -260,11 +295,6 @@ impl Session {
             keys(args).iter().map(|it| parse_key(it)).unzip();
         operations.into_iter().for_each(|operation| self.record(env, &args[0], operation));
         match &args[0][..] {
-            b"SUBSCRIBE" => {
-                self.is_subscribed = true;
-                self.push("subscribe", Value::Int(1));
-                self.out.end_pushes();
-            }
             b"PUBLISH" => self.out.int(0),
             b"MSET" | b"WATCH" => self.out.ok(),
             b"MGET" => self.out.value(&Value::Array(values)),
@@ -276,8 +306,40 @@ impl Session {
         }
     }
 
-    pub fn push(&mut self, kind: &str, last: Value) {
-        let items = vec![Value::bulk(kind.as_bytes()), Value::bulk(b"news"), last];
+    fn change_subscriptions(&mut self, args: &Args) {
+        match &args[0][..] {
+            b"SUBSCRIBE" => self.is_subscribed = true,
+            b"UNSUBSCRIBE" => self.is_subscribed = false,
+            b"SSUBSCRIBE" => self.shard_channel = Some(tag_of(&args[1])),
+            b"SUNSUBSCRIBE" => self.shard_channel = None,
+            _ => {}
+        }
+        let kind = String::from_utf8_lossy(&args[0]).to_lowercase();
+        let is_sharded = matches!(&kind[..], "ssubscribe" | "sunsubscribe");
+        let count = if is_sharded { self.shard_channel.is_some() } else { self.is_subscribed };
+        self.push(&kind, "", Value::Int(count.into()));
+        self.out.end_pushes();
+    }
+
+    /// Ends the subscription to a shard channel whose slot has moved. Returns whether it has.
+    fn follow_slot(&mut self, env: &Environment) -> bool {
+        let moved = self.shard_channel.take_if(|tag| env.cluster.owner(*tag) != self.node);
+        moved.inspect(|&tag| self.push("sunsubscribe", TAGS[tag], Value::Int(0))).is_some()
+    }
+
+    /// Delivers a message that is published to each channel and shard channel.
+    pub fn publish(&mut self, message: &[u8], env: &Environment) {
+        self.follow_slot(env);
+        if self.is_subscribed {
+            self.push("message", CHANNEL, Value::bulk(message));
+        }
+        if let Some(tag) = self.shard_channel {
+            self.push("smessage", TAGS[tag], Value::bulk(message));
+        }
+    }
+
+    fn push(&mut self, kind: &str, channel: &str, last: Value) {
+        let items = vec![Value::bulk(kind.as_bytes()), Value::bulk(channel.as_bytes()), last];
         self.out.value(&Value::Push(items));
     }
 }

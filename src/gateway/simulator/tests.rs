@@ -1,21 +1,26 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use super::world::{Fixture, Flaw, Tally, World};
+use super::world::{Fixture, Flaw, Scenario, Tally, World};
 use crate::base::rng::seeds;
 use crate::engine::testing::Local;
+
+const PLANNED: Scenario = Scenario { has_failures: false, contains_outages: false };
+const FAILING: Scenario = Scenario { has_failures: true, ..PLANNED };
+const PLANNED_CONTAINED: Scenario = Scenario { contains_outages: true, ..PLANNED };
+const CONTAINED: Scenario = Scenario { contains_outages: true, ..FAILING };
 
 fn fixture() -> Fixture {
     Fixture::new(|| Local::default().server)
 }
 
 /// Runs each seed, and adds up what has happened.
-fn run(seeds: std::ops::Range<u64>, has_failures: bool) -> Tally {
+fn run(seeds: std::ops::Range<u64>, scenario: Scenario) -> Tally {
     let fixture = fixture();
     let mut tally = Tally::default();
     let mut failed = Vec::new();
     let replayed = std::env::var("REDPOLL_SIM_SEED").ok().and_then(|it| it.parse::<u64>().ok());
     for seed in replayed.map_or(seeds, |seed| seed..seed + 1) {
-        let world = World::new(&fixture, seed, has_failures, None);
+        let world = World::new(&fixture, seed, scenario, None);
         match catch_unwind(AssertUnwindSafe(|| world.run())) {
             Ok(one) => tally += one,
             Err(_) => failed.push(seed),
@@ -28,39 +33,63 @@ fn run(seeds: std::ops::Range<u64>, has_failures: bool) -> Tally {
 
 #[test]
 fn planned_changes_only_delay_requests() {
-    let tally = run(seeds(20), false);
-    assert!(tally.answered > 0 && tally.retries > 0 && tally.throttled > 0, "{tally:?}");
+    for scenario in [PLANNED, PLANNED_CONTAINED] {
+        let tally = run(seeds(10), scenario);
+        assert!(tally.answered > 0 && tally.retries > 0 && tally.throttled > 0, "{tally:?}");
+    }
 }
 
 #[test]
-fn failures_never_repeat_or_reorder_a_request() {
-    let tally = run(seeds(20), true);
+fn failures_never_repeat_or_reorder_a_write() {
+    let tally = run(seeds(20), FAILING);
     assert!(tally.errors > 0 && tally.closed > 0, "{tally:?}");
+}
+
+#[test]
+fn contained_failures_stay_in_their_shards() {
+    let tally = run(seeds(20), CONTAINED);
+    assert!(tally.silences > 0 && tally.revocations > 0, "{tally:?}");
+}
+
+#[test]
+fn pushes_behind_a_measured_read_reach_the_client() {
+    run(100_663_297..100_663_298, FAILING);
+    run(100_663_857..100_663_858, CONTAINED);
 }
 
 #[test]
 fn each_flaw_is_found_by_its_checker() {
     let fixture = fixture();
+    // A rare flaw names a seed that shows it, so that the search is short.
     let flaws = [
-        (Flaw::NoFence, false, "out of order"),
-        (Flaw::LostRequestsAreRetried, true, "has run twice"),
-        (Flaw::AllLinksAreRead, false, "holds too much"),
-        (Flaw::ScriptsAreIgnored, false, "NOSCRIPT"),
-        (Flaw::ClosingIsIgnored, true, "has ended silently"),
-        (Flaw::OutagesAreForgotten, true, "have not finished"),
-        (Flaw::OnlyHomeTracks, false, "stays stale"),
-        (Flaw::WatchIsIgnored, false, "has missed a write"),
-        (Flaw::WaitIsIgnored, false, "lacks a write"),
-        (Flaw::LinksKeepTheirUser, false, "as another user"),
+        (Flaw::NoFence, PLANNED, 0, "out of order"),
+        (Flaw::LostRequestsAreRetried, FAILING, 47, "has run twice"),
+        (Flaw::LostRequestsAreRetried, FAILING, 91, "has seen a later write"),
+        (Flaw::AllLinksAreRead, PLANNED, 0, "holds too much"),
+        (Flaw::ScriptsAreIgnored, PLANNED, 0, "NOSCRIPT"),
+        (Flaw::ClosingIsIgnored, FAILING, 0, "has ended silently"),
+        (Flaw::OutagesAreForgotten, FAILING, 0, "have not finished"),
+        (Flaw::OnlyHomeTracks, PLANNED, 0, "stays stale"),
+        (Flaw::WatchIsIgnored, PLANNED, 9, "has missed a write"),
+        (Flaw::WaitIsIgnored, PLANNED, 0, "lacks a write"),
+        (Flaw::LinksKeepTheirUser, PLANNED, 0, "as another user"),
+        (Flaw::RevocationIsIgnored, CONTAINED, 54, "out of order"),
+        (Flaw::BusIsIgnored, PLANNED_CONTAINED, 0, "unexpected error"),
+        (Flaw::SilenceIsIgnored, CONTAINED, 26, "have not finished"),
+        (Flaw::OutagesAreNotContained, CONTAINED, 0, "closed without a reason"),
+        (Flaw::OutagesAreNotContained, CONTAINED, 0, "repeated after LOADING"),
+        (Flaw::RestorationsAreConfirmed, CONTAINED, 0, "was not requested"),
+        (Flaw::MessagesAreSkipped, PLANNED, 0, "after a gap"),
     ];
-    for (flaw, has_failures, expected) in flaws {
-        let is_found = (0..200).any(|seed| {
-            let world = World::new(&fixture, seed, has_failures, Some(flaw));
+    for (flaw, scenario, first_seed, expected) in flaws {
+        let found = (first_seed..first_seed + 300).find(|&seed| {
+            let world = World::new(&fixture, seed, scenario, Some(flaw));
             let panic = catch_unwind(AssertUnwindSafe(|| world.run())).err();
             panic
                 .and_then(|it| it.downcast::<String>().ok())
                 .is_some_and(|it| it.contains(expected))
         });
-        assert!(is_found, "{flaw:?}");
+        println!("{flaw:?}: {found:?}");
+        assert!(found.is_some(), "{flaw:?}: {expected}");
     }
 }

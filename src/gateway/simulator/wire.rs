@@ -10,13 +10,11 @@ use std::task::{Poll, Waker};
 
 use bytes::{Buf, BytesMut};
 
-use super::client::LARGE;
 use super::cluster::Health;
 use super::session::Session;
 use super::world::Environment;
 use crate::base::Rng;
 use crate::gateway::trunk::{LinkId, Side, Trunk};
-use crate::resp::Value;
 
 /// A session with more unsent output than this runs no request.
 const BACKLOG_MAX: usize = 64 * 1024;
@@ -24,10 +22,14 @@ const BACKLOG_MAX: usize = 64 * 1024;
 pub type SharedWire = Rc<RefCell<Wire>>;
 
 pub struct Wire {
+    /// The index of the gateway's node.
+    pub from: usize,
     pub node: usize,
     pub is_home: bool,
     pub gateway_end: Trunk,
     node_end: Trunk,
+    /// The bytes that the node has yet to read, although the gateway has given up the trunk.
+    in_transit: Option<Vec<u8>>,
     /// The node's secret has changed, so it opens no further links.
     pub is_outdated: bool,
     /// Each session, with its unsent output.
@@ -51,25 +53,31 @@ fn carry(from: &mut Trunk, to: &mut Trunk, rng: &mut Rng) -> bool {
 }
 
 impl Wire {
-    pub fn new(node: usize, is_home: bool) -> Wire {
+    pub fn new(from: usize, node: usize, name: Option<i64>) -> Wire {
+        let mut gateway_end = Trunk::new(Side::Gateway);
+        gateway_end.name = name;
         Wire {
+            from,
             node,
-            is_home,
-            gateway_end: Trunk::new(Side::Gateway),
+            is_home: from == node,
+            gateway_end,
+            in_transit: None,
             node_end: Trunk::new(Side::Node),
             is_outdated: false,
             sessions: BTreeMap::new(),
         }
     }
 
-    /// Breaks the socket. The node still runs the requests that it has read.
+    /// Makes the gateway give up the socket. The node still runs the requests that were sent.
     pub fn cut(&mut self) {
-        self.gateway_end.lose();
-        self.node_end.lose();
+        if !self.gateway_end.is_lost() {
+            self.in_transit = Some(self.gateway_end.output().to_vec());
+            self.gateway_end.lose();
+        }
     }
 
     pub fn is_unused(&self) -> bool {
-        self.sessions.is_empty() && self.gateway_end.is_lost()
+        self.sessions.is_empty() && self.node_end.is_lost()
     }
 
     /// Moves some bytes, and runs some requests. Returns whether anything has happened.
@@ -77,28 +85,36 @@ impl Wire {
         let health = env.cluster.nodes[self.node].health;
         let mut has_progressed = false;
         if health == Health::Dead && !self.is_unused() {
-            self.cut();
+            self.gateway_end.lose();
+            self.node_end.lose();
             self.sessions.clear();
             return true;
         }
-        if health == Health::Hung {
+        if matches!(health, Health::Hung | Health::Busy | Health::Dead) {
             return false;
         }
         if !self.gateway_end.is_lost() {
             has_progressed |= carry(&mut self.gateway_end, &mut self.node_end, &mut env.rng);
             has_progressed |= carry(&mut self.node_end, &mut self.gateway_end, &mut env.rng);
         }
+        has_progressed |= self.in_transit.is_some();
+        if let Some(bytes) = self.in_transit.take_if(|_| env.rng.chance(0.1)) {
+            assert_eq!(self.node_end.receive(&bytes), Ok(()));
+            self.node_end.lose();
+        }
         for (id, login) in self.node_end.take_opened() {
             match self.is_outdated {
                 true => self.node_end.refuse(id, b""),
                 false => {
-                    let session = Session::new(self.node, self.is_home, &login);
+                    let session =
+                        Session::new(self.node, self.is_home, self.gateway_end.name, &login);
                     self.sessions.insert(id, (session, BytesMut::new()));
                 }
             }
         }
         let trunk = &mut self.node_end;
         self.sessions.retain(|&id, (session, unsent)| {
+            session.is_cut_off = self.gateway_end.is_lost();
             let read = trunk.read(id, Waker::noop());
             if let Poll::Ready(Ok(bytes)) = &read {
                 session.input.extend_from_slice(bytes);
@@ -134,9 +150,7 @@ impl Wire {
     }
 
     /// Sends a message to the subscribed sessions.
-    pub fn publish(&mut self) {
-        for (session, _) in self.sessions.values_mut().filter(|it| it.0.is_subscribed) {
-            session.push("message", Value::bulk(&[0; LARGE]));
-        }
+    pub fn publish(&mut self, message: &[u8], env: &Environment) {
+        self.sessions.values_mut().for_each(|(session, _)| session.publish(message, env));
     }
 }

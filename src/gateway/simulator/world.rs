@@ -1,11 +1,11 @@
 //! One run: a period of changes and failures, after which all clients must finish.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::AddAssign;
 use std::sync::Arc;
 
 use super::checker::Checker;
-use super::client::Client;
+use super::client::{Client, LARGE};
 use super::cluster::{Cluster, Health, NODES, TAGS};
 use super::driver::{Connection, Gateway, Turn};
 use super::session::Identity;
@@ -18,10 +18,10 @@ use crate::state::Server;
 const GATEWAYS: usize = 2;
 const CONNECTIONS: usize = 5;
 const STEPS_WITH_FAULTS: usize = 250;
-const OUTAGE_TIMEOUT: Millis = Millis(300);
-/// The time in which the clients must finish. It allows for one wait for a dead shard, but not for
-/// one in each pipeline.
-const FINISH_WITHIN: Millis = Millis(3 * OUTAGE_TIMEOUT.0);
+const OUTAGE_TIMEOUT: Millis = Millis(400);
+/// The time in which the clients must finish. It allows for the wait for an optional part, and for
+/// one wait for a lost shard with its three ticks, but not for one in each pipeline.
+const FINISH_WITHIN: Millis = Millis(500 + OUTAGE_TIMEOUT.0 + 300);
 
 /// A deliberate mistake of the nodes or the driver, which a checker must find.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,6 +36,19 @@ pub enum Flaw {
     WatchIsIgnored,
     WaitIsIgnored,
     LinksKeepTheirUser,
+    RevocationIsIgnored,
+    BusIsIgnored,
+    SilenceIsIgnored,
+    OutagesAreNotContained,
+    RestorationsAreConfirmed,
+    MessagesAreSkipped,
+}
+
+/// The conditions of a run.
+#[derive(Clone, Copy, Debug)]
+pub struct Scenario {
+    pub has_failures: bool,
+    pub contains_outages: bool,
 }
 
 /// What all runs share, because it is slow to create.
@@ -60,6 +73,8 @@ pub struct Tally {
     pub retries: u64,
     pub closed: usize,
     pub throttled: usize,
+    pub silences: usize,
+    pub revocations: usize,
 }
 
 impl AddAssign for Tally {
@@ -69,6 +84,8 @@ impl AddAssign for Tally {
         self.retries += other.retries;
         self.closed += other.closed;
         self.throttled += other.throttled;
+        self.silences += other.silences;
+        self.revocations += other.revocations;
     }
 }
 
@@ -76,6 +93,9 @@ impl AddAssign for Tally {
 pub struct Environment {
     pub cluster: Cluster,
     pub wires: Vec<SharedWire>,
+    pub trunks_opened: i64,
+    /// The names of the revoked trunks.
+    pub revoked: BTreeSet<i64>,
     pub checker: Checker,
     /// The changes in home sessions that their routers have yet to see, by client.
     pub identities: BTreeMap<usize, Identity>,
@@ -94,20 +114,23 @@ pub struct World<'a> {
     env: Environment,
     gateways: Vec<Gateway>,
     connections: Vec<Connection>,
-    has_failures: bool,
+    scenario: Scenario,
     clients: usize,
     tally: Tally,
 }
 
 impl<'a> World<'a> {
-    pub fn new(fixture: &'a Fixture, seed: u64, has_failures: bool, flaw: Option<Flaw>) -> Self {
+    pub fn new(fixture: &'a Fixture, seed: u64, scenario: Scenario, flaw: Option<Flaw>) -> Self {
+        let Scenario { has_failures, contains_outages } = scenario;
         let mut rng = Rng::from_seed(seed);
         let nodes = [(); GATEWAYS].map(|()| rng.index(NODES));
         let has_old_nodes = rng.chance(0.2);
         let mut checker = Checker::default();
         checker.allowed_errors.extend(["LOADING", "NOACK"].iter().filter(|_| has_failures));
         checker.allowed_errors.extend(has_old_nodes.then_some("NOSCRIPT"));
+        checker.contains_outages = contains_outages && has_failures;
         let settings = Settings {
+            gateway_contain_outages: contains_outages && flaw != Some(Flaw::OutagesAreNotContained),
             gateway_outage_timeout: OUTAGE_TIMEOUT,
             gateway_split_transactions: true,
             ..Settings::default()
@@ -119,6 +142,8 @@ impl<'a> World<'a> {
         let env = Environment {
             cluster,
             wires,
+            trunks_opened: 0,
+            revoked: BTreeSet::new(),
             checker,
             settings,
             flaw,
@@ -138,17 +163,19 @@ impl<'a> World<'a> {
             gateways: nodes.into_iter().zip(&fixture.servers).map(gateway).collect(),
             env,
             connections: Vec::new(),
-            has_failures,
+            scenario,
             clients: 0,
             tally: Tally::default(),
         }
     }
 
     pub fn run(mut self) -> Tally {
+        // At the slower pace, a failure can last until a node is silent.
+        let pace = [12, 60][self.env.rng.index(2)];
         for _ in 0..STEPS_WITH_FAULTS {
             self.connect();
             let migrating = self.env.cluster.migrating_tag();
-            self.disturb();
+            self.counting_moves(Self::disturb);
             // The source of a migration deletes the keys that it has sent.
             if let Some(tag) = self.env.cluster.migrating_tag().filter(|_| migrating.is_none()) {
                 self.invalidate(self.env.cluster.owner(tag), tag);
@@ -156,15 +183,18 @@ impl<'a> World<'a> {
             if self.env.rng.chance(0.2) {
                 let tag = self.env.rng.index(TAGS.len());
                 self.write(tag);
+                self.publish(0);
             }
-            self.env.now = self.env.now + Millis(self.env.rng.below(12));
+            self.env.now = self.env.now + Millis(self.env.rng.below(pace));
             self.step(0.7);
         }
         self.env.is_disturbed = false;
-        let leaves_one_dead = self.has_failures && self.env.rng.chance(0.5);
-        self.env.cluster.settle(leaves_one_dead, &mut self.env.rng);
+        let hangs = self.scenario.contains_outages && self.env.rng.chance(0.5);
+        let lasting = (self.scenario.has_failures && self.env.rng.chance(0.6))
+            .then_some(if hangs { Health::Hung } else { Health::Dead });
+        self.counting_moves(|world| world.env.cluster.settle(lasting, &mut world.env.rng));
         let workers =
-            self.connections.iter_mut().filter(|it| !(it.client.is_subscriber || it.has_left));
+            self.connections.iter_mut().filter(|it| !(it.client.is_dedicated || it.has_left));
         workers.for_each(|connection| connection.client.pipelines += 6);
         self.finish();
         self.connections.iter_mut().for_each(|connection| connection.is_stalled = false);
@@ -177,13 +207,22 @@ impl<'a> World<'a> {
             self.count(&connection);
         }
         let retries = self.gateways.iter().map(Gateway::retries).sum();
-        Tally { errors: self.env.checker.errors, retries, ..self.tally }
+        let revocations = self.env.revoked.len();
+        Tally { errors: self.env.checker.errors, retries, revocations, ..self.tally }
+    }
+
+    fn counting_moves(&mut self, change: impl FnOnce(&mut Self)) {
+        let holders: Vec<_> = (0..TAGS.len()).map(|tag| self.env.cluster.holder(tag)).collect();
+        change(self);
+        for (tag, holder) in holders.into_iter().enumerate() {
+            self.env.checker.moves[tag] += u64::from(self.env.cluster.holder(tag) != holder);
+        }
     }
 
     fn connect(&mut self) {
         if self.connections.len() < CONNECTIONS {
             self.clients += 1;
-            let client = Client::new(self.clients, self.env.rng.chance(0.2));
+            let client = Client::new(self.clients, &mut self.env.rng);
             let index = self.env.rng.index(GATEWAYS);
             self.connections.push(Connection::new(client, index, &self.gateways[index]));
         }
@@ -201,7 +240,7 @@ impl<'a> World<'a> {
                 connection.has_left = true;
                 connection.client.pipelines = 0;
             }
-            _ if !self.has_failures => {}
+            _ if !self.scenario.has_failures => {}
             (23..40, _) => cluster.fail(rng),
             (40..42, Some(wire)) => wire.borrow_mut().cut(),
             (42, Some(wire)) => wire.borrow_mut().is_outdated = true,
@@ -232,10 +271,13 @@ impl<'a> World<'a> {
         self.env.now = self.env.now + OUTAGE_TIMEOUT;
         self.finish();
         let Environment { cluster, checker, .. } = &self.env;
-        for cache in self.connections.iter().filter_map(|it| it.client.cache.as_ref()) {
+        let unblocked = self.connections.iter().filter(|it| !it.is_blocked());
+        for cache in unblocked.filter_map(|it| it.client.cache.as_ref()) {
             // A gap in a broadcast may last while its primary is dead.
             let is_dead = |tag: usize| cluster.nodes[cluster.holder(tag)].health == Health::Dead;
-            let tags = (0..TAGS.len()).filter(|&tag| !(cache.is_broadcast && is_dead(tag)));
+            let is_hung = |tag: usize| cluster.nodes[cluster.holder(tag)].health == Health::Hung;
+            let is_out = |tag| is_hung(tag) || (cache.is_broadcast && is_dead(tag));
+            let tags = (0..TAGS.len()).filter(|&tag| !is_out(tag));
             tags.for_each(|tag| cache.check(tag, checker));
         }
     }
@@ -261,11 +303,8 @@ impl<'a> World<'a> {
             has_progressed |= turn != Turn::Idle;
             if turn == Turn::Closed {
                 let connection = self.connections.remove(index);
-                let may_close = self.has_failures
-                    || connection.has_left
-                    || connection.client.is_subscriber
-                    || connection.client.cache.is_some();
-                assert!(may_close, "a planned change has closed a connection");
+                let client = connection.client.id;
+                assert!(self.may_close(&connection), "{client} has closed without a reason");
                 self.tally.closed += 1;
                 self.count(&connection);
             }
@@ -273,9 +312,20 @@ impl<'a> World<'a> {
         has_progressed
     }
 
+    fn may_close(&self, connection: &Connection) -> bool {
+        let Scenario { has_failures, contains_outages } = self.scenario;
+        let is_dedicated = connection.client.subscriber.is_some() && !connection.is_shared();
+        // A late write must not outlast its link, unless its trunk can be revoked.
+        let may_lose_write =
+            connection.client.logins > 0 || self.env.cluster.nodes.iter().any(|node| node.is_old);
+        let is_exposed = !contains_outages || may_lose_write;
+        connection.has_left || is_dedicated || connection.has_excuse || (has_failures && is_exposed)
+    }
+
     fn count(&mut self, connection: &Connection) {
         self.tally.answered += connection.client.answered;
         self.tally.throttled += usize::from(connection.was_throttled);
+        self.tally.silences += usize::from(connection.was_silent);
     }
 
     /// Runs until all clients that are not stalled have their replies. Time passes only while
@@ -286,7 +336,9 @@ impl<'a> World<'a> {
             if self.step(1.0) || self.step(1.0) {
                 continue;
             }
-            if self.connections.iter().all(|it| it.is_stalled || it.is_done()) {
+            let is_hung = self.env.cluster.nodes.iter().any(|node| node.health == Health::Hung);
+            let may_wait = |it: &Connection| it.is_stalled || (is_hung && it.is_blocked());
+            if self.connections.iter().all(|it| may_wait(it) || it.is_done()) {
                 return;
             }
             self.env.now = self.env.now + Millis(10);
@@ -295,16 +347,32 @@ impl<'a> World<'a> {
         panic!("the connections never come to rest");
     }
 
-    /// Checks that each subscriber that is still connected gets a message.
+    /// Publishes the next message to each channel, with this many bytes of padding.
+    fn publish(&mut self, padding: usize) {
+        self.env.checker.published +=
+            1 + u64::from(self.env.flaw == Some(Flaw::MessagesAreSkipped));
+        let message = [&self.env.checker.published.to_be_bytes()[..], &vec![0; padding]].concat();
+        self.env.wires.iter().for_each(|wire| wire.borrow_mut().publish(&message, &self.env));
+    }
+
+    /// Checks that each subscriber that is still connected gets a message, once the routers have
+    /// had the time to notice a silent node and to restore their subscriptions.
     fn check_subscriptions(&mut self) {
-        let first = self.env.cluster.first();
-        for wire in self.env.wires.iter().filter(|wire| wire.borrow().node == first) {
-            wire.borrow_mut().publish();
+        for _ in 0..FINISH_WITHIN.0 / 100 {
+            self.env.now = self.env.now + Millis(100);
+            self.finish();
         }
+        self.publish(LARGE);
         self.finish();
-        for client in self.connections.iter().map(|it| &it.client).filter(|it| it.is_subscribed) {
-            let messages = client.messages;
-            assert!(messages == 1, "a subscription has ended silently: {messages} messages");
+        let Environment { cluster, checker, .. } = &self.env;
+        let is_served = |tag| cluster.nodes[cluster.owner(tag)].answers_on_bus();
+        // A dedicated subscriber stays with a node that hangs, until that is marked PFAIL.
+        let is_hung = cluster.nodes.iter().any(|node| node.health == Health::Hung);
+        for connection in self.connections.iter().filter(|it| !it.is_blocked()) {
+            let subscriber = connection.client.subscriber.as_ref();
+            if let Some(subscriber) = subscriber.filter(|_| connection.is_shared() || !is_hung) {
+                subscriber.check(connection.is_shared(), checker, is_served);
+            }
         }
     }
 }

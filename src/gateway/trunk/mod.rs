@@ -12,6 +12,7 @@
 pub mod exercise;
 mod frame;
 mod memory;
+pub mod silence;
 #[cfg(test)]
 mod tests;
 
@@ -21,6 +22,7 @@ use std::task::{Poll, Waker};
 
 use self::frame::{Decoder, Header, Kind};
 pub use self::frame::{LinkId, PAYLOAD_MAX, Violation};
+use self::silence::Silence;
 
 /// The most bytes of a link, in each direction, that its reader has not taken.
 const WINDOW: usize = 256 * 1024;
@@ -49,8 +51,10 @@ pub enum Side {
 /// The reason why a link has no more bytes to read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum End {
-    /// The peer has closed the link, or the trunk is lost.
+    /// The peer has closed the link.
     Closed,
+    /// The trunk is lost. The node may still run the requests that it has.
+    Lost,
     /// The node has run no request of the link. See [`Kind::Refuse`] for the bytes.
     Refused(Box<[u8]>),
 }
@@ -75,6 +79,7 @@ struct Link {
     end: Option<End>,
     has_received: bool,
     is_abandoned: bool,
+    is_awaited: bool,
     waker: Waker,
 }
 
@@ -88,6 +93,7 @@ impl Link {
             end: None,
             has_received: false,
             is_abandoned: false,
+            is_awaited: false,
             waker: Waker::noop().clone(),
         }
     }
@@ -128,6 +134,8 @@ impl Output {
 #[derive(Debug)]
 pub struct Trunk {
     side: Side,
+    /// On the gateway: the name by which the node can be told that the trunk is lost.
+    pub name: Option<i64>,
     links: HashMap<LinkId, Link, foldhash::fast::FixedState>,
     last_id: LinkId,
     decoder: Decoder,
@@ -143,6 +151,7 @@ pub struct Trunk {
     peer_window: usize,
     /// The capacity of all links' unread bytes.
     unread_capacity: usize,
+    silence: Silence,
     is_probing: bool,
     is_retired: bool,
     is_lost: bool,
@@ -152,6 +161,7 @@ impl Trunk {
     pub fn new(side: Side) -> Trunk {
         Trunk {
             side,
+            name: None,
             links: HashMap::default(),
             last_id: 0,
             decoder: Decoder::default(),
@@ -162,6 +172,7 @@ impl Trunk {
             window: WINDOW,
             peer_window: WINDOW,
             unread_capacity: 0,
+            silence: Silence::default(),
             is_probing: false,
             is_retired: false,
             is_lost: false,
@@ -174,7 +185,10 @@ impl Trunk {
     }
 
     fn remove(&mut self, id: LinkId) -> Option<Link> {
-        self.links.remove(&id).inspect(|link| self.unread_capacity -= link.unread.capacity())
+        let link = self.links.remove(&id)?;
+        self.unread_capacity -= link.unread.capacity();
+        self.silence.awaited_links -= usize::from(link.is_awaited);
+        Some(link)
     }
 }
 
@@ -190,6 +204,7 @@ impl Trunk {
     /// # Errors
     /// If the peer has broken the protocol. The driver must then call [`Trunk::lose`].
     pub fn receive(&mut self, bytes: &[u8]) -> Result<(), Violation> {
+        self.silence.end();
         let mut decoder = std::mem::take(&mut self.decoder);
         decoder.feed(bytes, |header, payload| self.on_frame(header, payload))?;
         self.decoder = decoder;
@@ -315,7 +330,7 @@ impl Trunk {
         self.output.bytes = Vec::new();
         self.output.driver.wake_by_ref();
         for link in self.links.values_mut() {
-            link.end.get_or_insert(End::Closed);
+            link.end.get_or_insert(End::Lost);
             link.waker.wake_by_ref();
         }
     }

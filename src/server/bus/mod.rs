@@ -293,9 +293,20 @@ impl Bus {
             self.step(Input::Tick);
             self.tick_member();
         }
+        self.probe();
         self.answer_departure();
         self.count_links();
         self.publish_report();
+    }
+
+    /// Pings the nodes that do not answer a gateway's trunks.
+    fn probe(&mut self) {
+        let Some(server) = &self.server else { return };
+        let table = self.machine.table();
+        let received_at = |id| table.get(id).map(|node| node.gossip.data_received);
+        for node in server.control.bus_probes.tick(received_at) {
+            self.step(Input::Probe(node));
+        }
     }
 
     /// Reports once to the state machine that loading is done, and which slots contain keys.

@@ -181,7 +181,7 @@ impl Connection {
         if let Some(stream) =
             socket.take_if(|_| self.session.client.becomes_trunk() && keeps_socket)
         {
-            IncomingTrunk::hand_over(stream, &self.context);
+            IncomingTrunk::hand_over(stream, self.session.client.trunk.take(), &self.context);
         }
         // Unregister before closing, so that a client that reconnects at once fits under
         // `maxclients`.

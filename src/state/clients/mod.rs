@@ -7,5 +7,6 @@ pub mod pubsub;
 pub mod registry;
 pub mod tracking;
 pub mod transaction;
+pub mod trunks;
 pub mod waiters;
 pub mod watches;

@@ -9,6 +9,7 @@ use parking_lot::{Mutex, MutexGuard};
 
 use super::client::{Counting, EvictionNotices};
 use super::kill::DeferredReply;
+use super::trunks::TrunkNames;
 use crate::state::leaks::{Leaks, Resource};
 use crate::state::{ClientFlags, ClientShared};
 
@@ -34,6 +35,7 @@ pub struct Registry {
     per_worker: Box<[AtomicUsize]>,
     /// The number of incoming trunks on each worker. They are counted, but not listed.
     trunks: Mutex<Box<[usize]>>,
+    pub trunk_names: TrunkNames,
     /// The total memory usage of all connections, in bytes.
     memory: AtomicU64,
     pub eviction_notices: EvictionNotices,
@@ -58,6 +60,7 @@ impl Registry {
             count: AtomicUsize::default(),
             per_worker: (0..workers).map(|_| AtomicUsize::default()).collect(),
             trunks: Mutex::new(vec![0; workers].into()),
+            trunk_names: TrunkNames::default(),
             memory: AtomicU64::default(),
             eviction_notices: EvictionNotices::default(),
             evictions: Mutex::default(),

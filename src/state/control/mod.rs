@@ -3,6 +3,7 @@
 //! A handler never performs these itself. It posts a [`ControlRequest`], and the connection waits
 //! for the reply while its worker serves other clients.
 
+pub mod bus_probes;
 pub mod migrate_client;
 pub mod outbox;
 pub mod queue;
@@ -230,6 +231,7 @@ pub struct Control {
     pub requests: Arc<ControlQueue>,
     /// Pub/sub messages for the cluster bus, which need no reply.
     pub outbox: Arc<Outbox>,
+    pub bus_probes: Arc<bus_probes::BusProbes>,
 }
 
 impl Control {

@@ -23,7 +23,7 @@ pub(super) const FIELDS: &[Field] = &[
     counter("gateway_retries", "Retries after a redirect, a refusal or a failed dial.", |it| {
         &it.stats.gateway.retries
     }),
-    counter("gateway_timeouts", "Waits for a shard that ended with LOADING.", |it| {
+    counter("gateway_timeouts", "Waits for a shard that ended without its reply.", |it| {
         &it.stats.gateway.timeouts
     }),
     counter("gateway_closed_lost_link", "Gateway clients closed because a link was lost.", |it| {

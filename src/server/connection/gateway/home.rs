@@ -57,7 +57,7 @@ impl Gateway {
         let is_readable = self.read_home();
         let is_closed = self.home.progress == Progress::Closing && self.home_output.is_none();
         if is_closed || !is_readable {
-            self.router.fail(HOME, &LinkFailure::Ended, self.now());
+            self.with_router(|router, cx| router.fail(HOME, &LinkFailure::Ended, cx));
         }
         Poll::Ready(())
     }

@@ -14,6 +14,8 @@ use crate::gateway::{HOME, LinkFailure};
 use crate::resp::Encoder;
 use crate::server::connection::trunk::TrunkLink;
 
+const SOCKET_LOST: LinkFailure = LinkFailure::Lost { trunk: None };
+
 /// The connection of a link.
 #[derive(Default)]
 pub(super) enum Transport {
@@ -39,10 +41,12 @@ impl Wire {
         bytes: &[u8],
     ) -> Poll<Result<usize, LinkFailure>> {
         match self {
-            Wire::Trunk(link) => link.poll_write(cx, &[IoSlice::new(bytes)]).map_err(failure_of),
+            Wire::Trunk(link) => {
+                link.poll_write(cx, &[IoSlice::new(bytes)]).map_err(|end| failure_of(end, link))
+            }
             Wire::Socket(dialled) => {
                 let written = Pin::new(&mut dialled.stream).poll_write(cx, bytes);
-                written.map(|it| it.ok().filter(|&count| count > 0).ok_or(LinkFailure::Lost))
+                written.map(|it| it.ok().filter(|&count| count > 0).ok_or(SOCKET_LOST))
             }
         }
     }
@@ -66,9 +70,21 @@ impl Wire {
     }
 }
 
-fn failure_of(end: End) -> LinkFailure {
+impl Transport {
+    /// The failure with which an open link ends if this node gives it up.
+    fn loss(&self) -> Option<LinkFailure> {
+        match self {
+            Transport::Open(Wire::Trunk(link), _) => Some(failure_of(End::Lost, link)),
+            Transport::Open(Wire::Socket(_), _) => Some(SOCKET_LOST),
+            Transport::None | Transport::Opening(_) => None,
+        }
+    }
+}
+
+fn failure_of(end: End, link: &TrunkLink) -> LinkFailure {
     match end {
-        End::Closed => LinkFailure::Lost,
+        End::Closed => LinkFailure::Closed,
+        End::Lost => LinkFailure::Lost { trunk: link.trunk_name() },
         End::Refused(error) if error.starts_with(b"-") => LinkFailure::Denied(error.into()),
         End::Refused(_) => LinkFailure::Unreachable("the node needs a new trunk".to_owned()),
     }
@@ -80,7 +96,7 @@ impl Gateway {
         let context = &self.home.context;
         let layout = context.gateways.layout(&mut context.worker.borrow_mut());
         if let Some(layout) = layout.filter(|it| !Rc::ptr_eq(it, self.router.layout())) {
-            self.router.adopt(layout, self.now(), |it| matches!(it, Transport::Open(..)));
+            self.with_router(|router, cx| router.adopt(layout, cx, Transport::loss));
         }
     }
 
@@ -93,7 +109,8 @@ impl Gateway {
             match &mut gateway.router.links[at].transport {
                 Transport::Open(Wire::Trunk(link), _) if is_wanted => match link.poll_read(cx) {
                     Poll::Pending => Ok(()),
-                    Poll::Ready(bytes) => gateway.receive(at, &bytes.map_err(failure_of)?),
+                    Poll::Ready(Ok(bytes)) => gateway.receive(at, &bytes),
+                    Poll::Ready(Err(end)) => Err(failure_of(end, link)),
                 },
                 Transport::Open(Wire::Socket(dialled), _) if is_wanted => {
                     let context = Rc::clone(&gateway.home.context);
@@ -105,12 +122,26 @@ impl Gateway {
                             gateway.turn.must_repeat = true;
                             gateway.receive(at, buffer.filled())
                         }
-                        Poll::Ready(_) => Err(LinkFailure::Lost),
+                        Poll::Ready(_) => Err(SOCKET_LOST),
                     }
                 }
                 _ => Ok(()),
-            }
+            }?;
+            gateway.follow_silence(at);
+            Ok(())
         });
+    }
+
+    #[inline]
+    fn follow_silence(&mut self, at: usize) {
+        let link = &self.router.links[at];
+        if let Transport::Open(Wire::Trunk(wire), _) = &link.transport
+            && let is_silent = wire.is_silent()
+            && is_silent != link.is_silent()
+        {
+            self.with_router(|router, cx| router.set_silent(at, is_silent, cx));
+            self.turn.must_repeat = true;
+        }
     }
 
     #[inline]
@@ -133,6 +164,7 @@ impl Gateway {
                     Start::Opening(opening) => Transport::Opening(opening),
                 };
             }
+            let is_awaited = router.awaits_prompt_reply(at);
             let link = &mut router.links[at];
             if let Transport::Opening(opening) = &mut link.transport
                 && let Poll::Ready(wire) = opening.as_mut().poll(cx)
@@ -142,6 +174,9 @@ impl Gateway {
             }
             if let Transport::Open(wire, sent) = &mut link.transport {
                 wire.write(cx, &mut link.out, sent)?;
+                if let Wire::Trunk(wire) = wire {
+                    wire.set_awaited(is_awaited);
+                }
             }
             link.out.give_back(&mut home.context.buffers.borrow_mut());
             Ok(())
@@ -197,7 +232,7 @@ impl Gateway {
                 let client = self.home.session.client.shared.id;
                 let node = self.router.links[at].node;
                 tracing::debug!(client, %node, ?failure, "gateway link failed");
-                self.router.fail(at, &failure, self.now());
+                self.with_router(|router, cx| router.fail(at, &failure, cx));
                 self.turn.must_repeat = true;
             }
         }

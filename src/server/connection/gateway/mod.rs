@@ -228,29 +228,35 @@ impl Gateway {
     }
 
     fn advance(&mut self) -> bool {
+        let is_active = self.turn.is_active;
+        self.with_router(|router, cx| {
+            if is_active {
+                cx.client.shared.last_active.store(cx.now.0, Ordering::Relaxed);
+            } else if !router.is_busy() && clients_cron::is_idle(&cx.client.shared, cx.now) {
+                router.parser.give_back(cx.buffers);
+                router.parser.shrink();
+            }
+            router.advance(cx)
+        })
+    }
+
+    /// Runs a step of the router that needs the server's state.
+    #[inline]
+    fn with_router<R>(
+        &mut self,
+        step: impl FnOnce(&mut Router<Transport>, &mut gateway::Context<'_>) -> R,
+    ) -> R {
         let context = &self.home.context;
         let client = &mut self.home.session.client;
         let mut worker = context.worker.borrow_mut();
-        let mut buffers = context.buffers.borrow_mut();
+        let buffers = &mut context.buffers.borrow_mut();
         let table = worker.table;
         let now = worker.clock.time().0;
-        if self.turn.is_active {
-            client.shared.last_active.store(now.0, Ordering::Relaxed);
-        } else if !self.router.is_busy() && clients_cron::is_idle(&client.shared, now) {
-            self.router.parser.give_back(&mut buffers);
-            self.router.parser.shrink();
-        }
         let (server, settings, rng) = worker.parts();
-        let buffers = &mut buffers;
-        self.router.advance(&mut gateway::Context {
-            server,
-            settings,
-            table,
-            client,
-            buffers,
-            rng,
-            now,
-        })
+        step(
+            &mut self.router,
+            &mut gateway::Context { server, settings, table, client, buffers, rng, now },
+        )
     }
 
     /// Sends the router's output, and applies the limits. `None` ends the connection.

@@ -48,6 +48,7 @@ impl Gateways {
         if !layout.as_ref().is_some_and(|layout| Arc::ptr_eq(&layout.view, view)) {
             let new = Rc::new(Layout::new(Arc::clone(view), layout.as_deref()));
             self.follow_outages(&new, worker);
+            self.trunks.follow(&new);
             *layout = Some(new);
         }
         layout.clone()
@@ -98,7 +99,8 @@ impl Gateways {
             return;
         };
         self.follow_outages(&layout, &mut worker);
-        self.trunks.tick(&layout, worker.settings(), context.ticks());
+        let (server, settings, _) = worker.parts();
+        self.trunks.tick(&layout, server, settings, context.ticks());
         if worker.index == 0 {
             self.report_cut_off(&layout, &mut worker);
         }

@@ -20,6 +20,7 @@ use crate::server::ticks;
 use crate::server::workers::Order;
 use crate::spec::{CmdError, CmdResult};
 use crate::state::clients::client::{Counting, Origin};
+use crate::state::clients::trunks::TrunkIdentity;
 use crate::state::{Client, ClientShared, Server};
 
 /// The interval at which a trunk with links is checked for silence.
@@ -35,6 +36,7 @@ pub(in crate::server) struct IncomingTrunk {
 struct Source {
     server: Arc<Server>,
     origin: Origin,
+    identity: Option<Arc<TrunkIdentity>>,
     /// The settings under which the peer has proved `cluster-secret`.
     proved_under: Arc<Settings>,
 }
@@ -48,12 +50,16 @@ impl Drop for Source {
 impl IncomingTrunk {
     /// Passes the socket of a connection that has sent PEER TRUNK to the worker with the fewest
     /// trunks.
-    pub(in crate::server::connection) fn hand_over(stream: Stream, context: &WorkerContext) {
+    pub(in crate::server::connection) fn hand_over(
+        stream: Stream,
+        identity: Option<Arc<TrunkIdentity>>,
+        context: &WorkerContext,
+    ) {
         let Ok(peer) = stream.peer() else { return };
         let server = Arc::clone(&context.worker.borrow().server);
         let worker = server.clients.add_trunk();
         let origin = Origin { worker, counting: Counting::OnTrunk, ..stream.origin(&peer) };
-        let source = Source { proved_under: server.settings.load_full(), server, origin };
+        let source = Source { proved_under: server.settings.load_full(), server, origin, identity };
         if let Ok(socket) = stream.detach() {
             let trunk = Box::new(IncomingTrunk { socket, source });
             context.balancer.send(worker, Order::ServeTrunk(trunk));
@@ -124,6 +130,7 @@ impl Source {
         // List the client first, so that a concurrent deletion of its user finds it.
         clients.insert(Arc::clone(&shared));
         let mut client = Client::new(shared, false);
+        client.trunk.clone_from(&self.identity);
         login
             .apply(&self.server, &mut client, now)
             .inspect_err(|_| clients.remove(&client.shared))?;

@@ -34,11 +34,12 @@ pub(super) struct TrunkLink {
     id: LinkId,
     /// The node has nothing to do for the link, so its closing may wait for other output.
     pub is_quiet: bool,
+    is_awaited: bool,
 }
 
 impl TrunkLink {
     fn new(trunk: &Shared, id: LinkId) -> TrunkLink {
-        TrunkLink { trunk: Rc::clone(trunk), id, is_quiet: false }
+        TrunkLink { trunk: Rc::clone(trunk), id, is_quiet: false, is_awaited: false }
     }
 
     #[inline]
@@ -53,6 +54,25 @@ impl TrunkLink {
 
     pub fn unread(&self) -> usize {
         self.trunk.borrow_mut().unread(self.id)
+    }
+
+    /// See [`Trunk::set_awaited`].
+    #[inline]
+    pub fn set_awaited(&mut self, is_awaited: bool) {
+        if std::mem::replace(&mut self.is_awaited, is_awaited) != is_awaited {
+            self.trunk.borrow_mut().set_awaited(self.id, is_awaited);
+        }
+    }
+
+    /// Whether the node is silent, and has left no replies to read.
+    #[inline]
+    pub fn is_silent(&self) -> bool {
+        let is_silent = self.trunk.borrow().is_silent();
+        is_silent && self.unread() == 0
+    }
+
+    pub fn trunk_name(&self) -> Option<i64> {
+        self.trunk.borrow().name
     }
 
     pub fn abandon(&self) {

@@ -11,16 +11,19 @@ use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 
 use super::{Shared, TrunkLink, drive, stall_max};
-use crate::base::NodeId;
+use crate::base::{Millis, NodeId};
 use crate::cluster::view::ViewNode;
 use crate::config::Settings;
 use crate::gateway::Layout;
-use crate::gateway::trunk::{Side, Trunk};
-use crate::resp::encode_command;
+use crate::gateway::trunk::{Side, Trunk, silence};
+use crate::resp::{Value, encode_command};
 use crate::server::connection::WorkerContext;
 use crate::server::connection::gateway::dial::{Dialled, Purpose, TIME_LIMIT, connect};
 use crate::server::peer::{LOGIN_REPLY_MAX, call};
 use crate::server::ticks::{self, EACH_SECOND, EACH_TICK, TICK, Ticks};
+use crate::state::Server;
+
+const _: () = assert!(TICK.as_millis() == silence::TICK.as_millis());
 
 /// After a failed dial, new links fail for this long without another one.
 const REDIAL_PAUSE: Duration = Duration::from_millis(20);
@@ -58,6 +61,8 @@ struct Outgoing {
     heartbeat_at: Cell<u64>,
     /// The worker's own ticks without an answer to a probe, so its delay is no silence of the peer.
     probe_ticks: Cell<u32>,
+    /// The node's latest answer on the bus that the trunk has counted.
+    bus_answer: Cell<Option<Millis>>,
 }
 
 impl Outgoing {
@@ -71,6 +76,11 @@ impl Outgoing {
 
     fn is_silent(&self) -> bool {
         ticks::number() >= self.heard_at.get() + SILENT_TICKS_MAX
+    }
+
+    fn has_bus_answered(&self, server: &Server) -> bool {
+        let latest = server.control.bus_probes.ask(self.node.id);
+        self.bus_answer.replace(latest) != latest && latest.is_some()
     }
 
     fn has_stalled(&self, settings: &Settings) -> bool {
@@ -170,9 +180,17 @@ impl Trunks {
         }
     }
 
+    /// Gives up the trunks to the nodes that a new layout suspects. That precedes the connections'
+    /// use of the layout, because they revoke the trunks of the links that they give up.
+    pub fn follow(&self, layout: &Layout) {
+        let open = self.open.borrow();
+        let lost = open.iter().filter(|it| layout.reachable(it.node.id).is_none());
+        lost.for_each(|outgoing| outgoing.trunk.borrow_mut().lose());
+    }
+
     /// Called on the worker's ticks. A trunk to a node without slots closes as soon as it is idle,
     /// so that the node can shut down without losing a request.
-    pub fn tick(&self, layout: &Layout, settings: &Settings, ticks: &Ticks) {
+    pub fn tick(&self, layout: &Layout, server: &Server, settings: &Settings, ticks: &Ticks) {
         self.dials
             .borrow_mut()
             .retain(|&id, it| matches!(it, Dial::Running { .. }) || layout.node(id).is_some());
@@ -188,6 +206,10 @@ impl Trunks {
                 trunk.lose();
                 continue;
             };
+            if settings.gateway_contain_outages {
+                let timeout = settings.outage_timeout().to_duration();
+                trunk.watch(timeout, || outgoing.has_bus_answered(server));
+            }
             if !trunk.is_idle() {
                 let now = ticks::number();
                 if now >= outgoing.heartbeat_at.get() {
@@ -196,7 +218,7 @@ impl Trunks {
                 }
                 ticks.request_at(outgoing.heartbeat_at.get());
             }
-            if trunk.is_probing() {
+            if trunk.is_awaited() {
                 ticks.request(EACH_TICK);
             }
             if outgoing.probe_ticks.get() == PROBE_TICKS_MAX {
@@ -220,32 +242,44 @@ async fn run(context: Rc<WorkerContext>, node: ViewNode) {
     let opened = opened.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
     trunks.changed.notify_waiters();
     let failure = match opened {
-        Ok(Some(dialled)) => return carry(&context, node, settings, dialled).await,
+        Ok(Some(opened)) => return carry(&context, node, settings, opened).await,
         Ok(None) => Dial::Unsupported { at: Instant::now() },
         Err(error) => Dial::Failed { at: Instant::now(), reason: error.to_string() },
     };
     trunks.dials.borrow_mut().insert(node.id, failure);
 }
 
+/// A connection that has become a trunk.
+struct Opened {
+    dialled: Dialled,
+    /// `None` for a node of release 0.4.0 or earlier.
+    name: Option<i64>,
+}
+
 /// Connects to a node, and makes the connection a trunk. `None` if the node has no trunks.
-async fn open(context: &WorkerContext, node: &ViewNode) -> io::Result<Option<Dialled>> {
+async fn open(context: &WorkerContext, node: &ViewNode) -> io::Result<Option<Opened>> {
     let server = Arc::clone(&context.worker.borrow().server);
     let mut dialled = connect(&server, node, Purpose::Trunk).await?;
     let request = encode_command(&["PEER", "TRUNK"]);
     let reply = call(&mut dialled.stream, &request, LOGIN_REPLY_MAX).await?;
-    Ok(reply.error().is_none().then_some(dialled))
+    let name = if let Value::Int(name) = reply { Some(name) } else { None };
+    Ok(reply.error().is_none().then_some(Opened { dialled, name }))
 }
 
-async fn carry(context: &WorkerContext, node: ViewNode, settings: Arc<Settings>, dialled: Dialled) {
+async fn carry(context: &WorkerContext, node: ViewNode, settings: Arc<Settings>, opened: Opened) {
+    let Opened { dialled, name } = opened;
+    let mut trunk = Trunk::new(Side::Gateway);
+    trunk.name = name;
     let trunks = &context.gateways.trunks;
     trunks.dials.borrow_mut().remove(&node.id);
     let outgoing = Rc::new(Outgoing {
         node,
         settings,
-        trunk: Rc::new(RefCell::new(Trunk::new(Side::Gateway))),
+        trunk: Rc::new(RefCell::new(trunk)),
         heard_at: Cell::new(ticks::number()),
         heartbeat_at: Cell::new(ticks::number() + HEARTBEAT_TICKS),
         probe_ticks: Cell::new(0),
+        bus_answer: Cell::new(None),
     });
     context.ticks().request(EACH_TICK);
     trunks.open.borrow_mut().push(Rc::clone(&outgoing));

@@ -17,6 +17,7 @@ pub use shared::{ClientDetails, ClientShared, Counting, Origin};
 
 use super::pubsub::{SubscriptionKind, Subscriptions};
 use super::transaction::Transaction;
+use super::trunks::TrunkIdentity;
 use super::watches::Watching;
 use crate::acl::User;
 use crate::base::Millis;
@@ -64,6 +65,8 @@ pub struct Client {
     /// The key prefixes that CLIENT TRACKING follows in broadcasting mode.
     pub prefixes: BTreeSet<Box<[u8]>>,
     pub peer: Option<Box<Peer>>,
+    /// The trunk that carries this link, or that this connection becomes.
+    pub trunk: Option<Arc<TrunkIdentity>>,
 }
 
 /// The state that a PEER command leaves for the next request.
@@ -115,6 +118,7 @@ impl Client {
             acknowledge: None,
             prefixes: BTreeSet::new(),
             peer: None,
+            trunk: None,
         }
     }
 

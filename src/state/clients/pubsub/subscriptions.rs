@@ -30,7 +30,7 @@ impl Subscriptions {
         }
     }
 
-    pub(super) fn of_mut(&mut self, kind: SubscriptionKind) -> &mut BTreeSet<Bytes> {
+    pub(crate) fn of_mut(&mut self, kind: SubscriptionKind) -> &mut BTreeSet<Bytes> {
         match kind {
             SubscriptionKind::Channel => &mut self.channels,
             SubscriptionKind::Pattern => &mut self.patterns,

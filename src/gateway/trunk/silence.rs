@@ -1,0 +1,113 @@
+//! The detection of a silent node, on the gateway's end of a trunk.
+//!
+//! A node is *silent* once it has answered neither on the trunk nor on the cluster bus for a number
+//! of ticks, and until it answers on the trunk. Only the ticks that the worker has seen count, so
+//! the worker's own stall is no silence of the node.
+
+use std::time::Duration;
+
+use super::{LinkId, Trunk};
+
+/// The interval at which the driver calls [`Trunk::watch`].
+pub const TICK: Duration = Duration::from_millis(100);
+/// The first answer on the bus takes up to three ticks to reach a worker.
+const TICKS_MIN: u128 = 4;
+
+#[derive(Debug, Default)]
+pub(super) struct Silence {
+    /// The number of links that await a reply.
+    pub awaited_links: usize,
+    /// Bytes have arrived since the latest tick.
+    has_input: bool,
+    unanswered_ticks: u32,
+    is_silent: bool,
+}
+
+impl Silence {
+    #[inline]
+    pub fn end(&mut self) {
+        self.has_input = true;
+        self.is_silent = false;
+    }
+}
+
+impl Trunk {
+    /// Records whether a link awaits a reply that a healthy node would send soon.
+    pub fn set_awaited(&mut self, id: LinkId, is_awaited: bool) {
+        let was_awaited = std::mem::replace(&mut self.link(id).is_awaited, is_awaited);
+        self.silence.awaited_links += usize::from(is_awaited);
+        self.silence.awaited_links -= usize::from(was_awaited);
+    }
+
+    /// Whether [`Trunk::watch`] needs the next tick.
+    pub fn is_awaited(&self) -> bool {
+        self.silence.awaited_links > 0 || self.is_probing
+    }
+
+    #[inline]
+    pub fn is_silent(&self) -> bool {
+        self.silence.is_silent
+    }
+
+    /// Counts a tick. Probes a node that has sent nothing for a whole tick although a link awaits a
+    /// reply, and wakes the links once the node has been silent for `timeout`. `has_bus_answered`
+    /// pings the node on the bus, and tells whether it has answered there since the previous call.
+    pub fn watch(&mut self, timeout: Duration, has_bus_answered: impl FnOnce() -> bool) {
+        let silence = &mut self.silence;
+        let had_input = std::mem::take(&mut silence.has_input);
+        if had_input || !self.is_probing {
+            silence.unanswered_ticks = 0;
+            if !had_input && silence.awaited_links > 0 {
+                self.probe();
+            }
+        } else if !silence.is_silent {
+            silence.unanswered_ticks =
+                if has_bus_answered() { 0 } else { silence.unanswered_ticks.saturating_add(1) };
+            let ticks_max = timeout.as_millis().div_ceil(TICK.as_millis()).max(TICKS_MIN);
+            if u128::from(silence.unanswered_ticks) >= ticks_max {
+                silence.is_silent = true;
+                self.links.values().for_each(|link| link.waker.wake_by_ref());
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::Side;
+    use super::*;
+
+    /// The number of ticks after which a node that leaves a request unanswered is silent.
+    fn ticks_until_silent(timeout: u64, bus_answers_until: usize) -> Option<usize> {
+        let mut trunk = Trunk::new(Side::Gateway);
+        let id = trunk.open(b"");
+        trunk.set_awaited(id, true);
+        (1..100).find(|&tick| {
+            trunk.watch(Duration::from_millis(timeout), || tick <= bus_answers_until);
+            trunk.is_silent()
+        })
+    }
+
+    #[test]
+    fn silence_begins_at_the_timeout_after_the_probe_or_the_last_answer_on_the_bus() {
+        assert_eq!([500, 501, 1].map(|it| ticks_until_silent(it, 0)), [6, 7, 5].map(Some));
+        assert_eq!([20, 100].map(|it| ticks_until_silent(500, it)), [Some(25), None]);
+    }
+
+    #[test]
+    fn idle_trunk_is_not_probed_and_an_answer_ends_the_silence() {
+        let [mut gateway, mut node] = [Side::Gateway, Side::Node].map(Trunk::new);
+        let watch = |trunk: &mut Trunk| (0..9).for_each(|_| trunk.watch(TICK, || false));
+        let [closed, open] = [(); 2].map(|()| gateway.open(b""));
+        gateway.set_awaited(closed, true);
+        gateway.close(closed, true);
+        watch(&mut gateway);
+        assert!(!gateway.is_awaited());
+        gateway.set_awaited(open, true);
+        watch(&mut gateway);
+        assert!(gateway.is_silent());
+        assert_eq!(node.receive(gateway.output()), Ok(()));
+        assert_eq!(gateway.receive(node.output()), Ok(()));
+        assert!(!gateway.is_silent());
+    }
+}

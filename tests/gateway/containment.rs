@@ -1,0 +1,178 @@
+//! `gateway-contain-outages`: one shard's failure on a connection that a whole application shares.
+//! The clients replay what libraries do on such a connection.
+
+use support::gateway::{self, client};
+use support::{Client, TestServer, Value, eventually, set_node_timeout};
+
+use super::relay::Relay;
+use super::{SLOT_A, keyless, move_slots, number, on_all, send, wait_for};
+
+/// Three primaries, with the keys `b`, `c` and `a`. No node is marked as failing.
+fn cache() -> Vec<TestServer> {
+    let own = ["--gateway-contain-outages", "yes", "--enable-debug-command", "yes"];
+    let nodes = gateway::primaries(&[keyless::CACHE, &own].concat()).nodes;
+    set_node_timeout(3_600_000, &nodes);
+    nodes
+}
+
+/// A RESP3 connection that subscribes and also reads, as StackExchange.Redis and rueidis do.
+fn shared_subscriber(node: &TestServer) -> Client {
+    let mut shared = client(node);
+    shared.check("HELLO 3 => proto\nSUBSCRIBE news => 1\nSSUBSCRIBE a => 1\nGET c => (null)");
+    shared
+}
+
+fn wait_for_subscriber(node: &TestServer, query: &str, count: i64) {
+    eventually(&format!("{query} is {count}"), || {
+        node.client().run(&format!("PUBSUB {query}")).items()[1].int() == count
+    });
+}
+
+#[test]
+fn requests_in_flight_to_a_hung_primary_end_and_later_ones_follow_them() {
+    let nodes = cache();
+    let [mut reader, mut writer, mut monitor, mut popper] = [(); 4].map(|()| client(&nodes[1]));
+    for client in [&mut reader, &mut writer, &mut monitor, &mut popper] {
+        client.check("MSET b 1 c 1 => +OK");
+    }
+    nodes[0].pause();
+    send(&mut reader, "GET b\nGET c");
+    send(&mut writer, "SET b 2\nGET b\nGET c");
+    send(&mut monitor, "CONFIG GET maxmemory");
+    send(&mut popper, "BLPOP {b}jobs 0");
+    reader.check("=> -LOADING\n=> 1");
+    writer.check("=> -NOACK The request may have run\n=> -NOACK This request has had no effect");
+    writer.check("=> 1\nSET b 3 => -LOADING\nWAIT 0 0 => (integer) 0");
+    monitor.check("=> maxmemory");
+    nodes[0].resume();
+    eventually("the primary answers", || !writer.run("GET b").is_error());
+    writer.check("INCR b => 3\nRPUSH {b}jobs job => 1");
+    popper.check("=> job");
+}
+
+#[test]
+fn primary_whose_bus_answers_causes_no_error() {
+    let nodes = cache();
+    let mut shared = client(&nodes[1]);
+    shared.check("SET b 1 => +OK");
+    // The command stops the only worker for twice the outage timeout.
+    std::thread::scope(|scope| {
+        let sleeper = scope.spawn(|| nodes[0].client().check("DEBUG SLEEP 4 => +OK"));
+        while !sleeper.is_finished() {
+            shared.check("INCRBY b 0 => 1");
+        }
+    });
+    assert_eq!(number(&nodes[1], "gateway_timeouts"), 0);
+}
+
+#[test]
+fn lost_trunk_repeats_reads_and_its_write_never_runs_behind_a_later_one() {
+    let _plain = support::tls::disable();
+    let nodes = cache();
+    let relay = Relay::insert(&nodes, 2);
+    let [mut reader, mut writer] = [(); 2].map(|()| client(&nodes[1]));
+    writer.check("SET a first => +OK");
+    reader.check("GET a => first");
+    relay.hold_requests();
+    send(&mut reader, "GET a");
+    send(&mut writer, "SET a late");
+    eventually("the relay has both", || relay.holds(b"GET") && relay.holds(b"late"));
+    relay.cut_senders();
+    reader.check("=> first");
+    writer.check("=> -NOACK The request may have run\nSET a latest => +OK");
+    relay.deliver();
+    wait_for(&nodes[2], "gateway_links_in", 1);
+    wait_for(&nodes[2], "gateway_sessions_in", 2);
+    writer.check("GET a => latest");
+}
+
+#[test]
+fn only_a_pipeline_that_can_be_sent_again_gets_loading() {
+    let mut nodes = cache();
+    nodes[2].kill();
+    let mut client = client(&nodes[0]);
+    for (pipeline, replies) in [
+        ("GET a", "-LOADING"),
+        ("GET a\nGET b", "-LOADING, null"),
+        ("INCR a\nGET a\nINCR a", "-LOADING, -LOADING, -LOADING"),
+        ("GET a\nINCR b", "-NOACK This request has had no effect, (integer) 1"),
+        ("INCR b\nINCR a", "(integer) 2, -NOACK This request has had no effect"),
+        ("GET a\nPUBLISH news 1", "-NOACK, (integer) 0"),
+        ("PUBLISH news 1\nGET a", "(integer) 0, -NOACK"),
+        ("MSET a 1 b 1", "-NOACK Only a part"),
+        ("GET a", "-LOADING"),
+    ] {
+        send(&mut client, pipeline);
+        replies.split(", ").for_each(|reply| client.check(&format!("=> {reply}")));
+    }
+    on_all(&nodes[1..2], "CONFIG SET min-replicas-to-write 1");
+    client.check("INCR c => -NOREPLICAS");
+    send(&mut client, "INCR c\nINCR b");
+    client.check("=> -NOACK This request has had no effect\n=> (integer) 2");
+}
+
+#[test]
+fn shared_connection_keeps_its_subscriptions_and_a_dedicated_one_closes() {
+    let mut nodes = cache();
+    let mut shared = shared_subscriber(&nodes[1]);
+    let mut dedicated = client(&nodes[1]);
+    dedicated.check("HELLO 3 => proto\nSUBSCRIBE news => 1");
+    nodes[0].kill();
+    assert!(dedicated.is_closed_after_draining());
+    wait_for_subscriber(&nodes[1], "NUMSUB news", 1);
+    client(&nodes[2]).check("PUBLISH news moved => (integer) 1");
+    // No confirmation precedes the message, because the client has asked for none.
+    shared.check("=> moved\nPING => +PONG\nSUBSCRIBE more => 2\nSSUBSCRIBE b => 2");
+    nodes[0].restart();
+    eventually("the shard serves again", || !shared.run("GET b").is_error());
+    wait_for_subscriber(&nodes[0], "NUMSUB more", 1);
+    wait_for_subscriber(&nodes[0], "SHARDNUMSUB b", 1);
+    wait_for_subscriber(&nodes[1], "NUMSUB news", 0);
+    move_slots(SLOT_A, &nodes[0], "atomic");
+    wait_for_subscriber(&nodes[0], "SHARDNUMSUB a", 1);
+    let mut publisher = client(&nodes[2]);
+    publisher.check("PUBLISH news back => 1\nSPUBLISH a one => 1\nSPUBLISH b two => 1");
+    shared.check("=> back\n=> one\n=> two\nUNSUBSCRIBE => \"more\", (integer) 1\n=> (integer) 0");
+}
+
+#[test]
+fn new_subscription_leaves_a_hung_first_primary() {
+    let nodes = cache();
+    nodes[0].pause();
+    let mut shared = shared_subscriber(&nodes[2]);
+    client(&nodes[2]).check("PUBLISH news hello => (integer) 1");
+    shared.check("=> hello");
+    assert_eq!(number(&nodes[2], "gateway_closed_lost_link"), 0);
+    nodes[0].resume();
+}
+
+#[test]
+fn tracking_client_drops_its_cache_and_goes_on_after_a_primary_has_restarted() {
+    let mut nodes = gateway::primaries(keyless::CACHE).nodes;
+    let [mut reader, mut broadcast, mut old, mut writer] = [(); 4].map(|()| client(&nodes[1]));
+    reader.check("HELLO 3 => proto\nCLIENT TRACKING on OPTIN => +OK\nGET a => null");
+    broadcast.check("HELLO 3 => proto\nCLIENT TRACKING on BCAST => +OK");
+    let id = old.run("CLIENT ID").int();
+    old.check(&format!("CLIENT TRACKING on REDIRECT {id} => +OK\nGET a => null"));
+    nodes[2].kill();
+    for client in [&mut reader, &mut broadcast] {
+        client.check(&format!("=> {INVALIDATE_ALL}\nGET b => null"));
+    }
+    assert!(old.is_closed_after_draining());
+    nodes[2].restart();
+    broadcast.check(&format!("=> {INVALIDATE_ALL}"));
+    eventually("the shard serves again", || !writer.run("GET a").is_error());
+    reader.check("CLIENT CACHING yes => +OK\nGET a => null");
+    writer.check("SET a 1 => +OK");
+    for client in [&mut reader, &mut broadcast] {
+        assert!(next_after_invalidations(client).to_string().contains(r#"["a"]"#));
+    }
+}
+
+const INVALIDATE_ALL: &str = r#"["invalidate", (null)]"#;
+
+/// Skips the invalidations of the whole cache, of which one change can cause several.
+pub fn next_after_invalidations(client: &mut Client) -> Value {
+    let mut frames = std::iter::repeat_with(|| client.read().expect("an open connection"));
+    frames.find(|frame| !frame.to_string().contains(INVALIDATE_ALL)).expect("another frame")
+}
