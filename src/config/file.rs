@@ -110,7 +110,7 @@ impl fmt::Display for Place {
 /// Opens what an `include` names: every file that matches the pattern, in order.
 pub type Open<'a> = dyn FnMut(&[u8]) -> io::Result<Vec<Part>> + 'a;
 
-/// Applies the parts to the defaults, in order.
+/// Applies the parts to the defaults, in order. Other settings get their profile's defaults.
 ///
 /// # Errors
 /// [`LoadError`] for the first invalid line.
@@ -130,11 +130,12 @@ fn read(parts: &[Part], open: &mut Open<'_>, is_sentinel: bool) -> Result<Loaded
     let included = Vec::new();
     let sentinel_lines = Vec::new();
     let loaded = Loaded { settings: Settings::default(), included, sentinel_lines };
-    let mut reader = Reader { loaded, seen: Vec::new(), open, is_sentinel };
+    let mut reader = Reader { loaded, seen: Vec::new(), explicit: Vec::new(), open, is_sentinel };
     for part in parts {
         reader.part(part, 0)?;
     }
-    let settings = &reader.loaded.settings;
+    let settings = &mut reader.loaded.settings;
+    settings.apply_profile(&reader.explicit);
     if settings.cluster_enabled && settings.replicaof.is_some() {
         return Err(LoadError::ReplicaInCluster);
     }
@@ -145,6 +146,8 @@ struct Reader<'a, 'b> {
     loaded: Loaded,
     /// The settings seen since accumulation last restarted.
     seen: Vec<&'static Setting>,
+    /// The settings that any line has named.
+    explicit: Vec<&'static Setting>,
     open: &'a mut Open<'b>,
     is_sentinel: bool,
 }
@@ -208,6 +211,7 @@ impl Reader<'_, '_> {
         setting.read(&mut self.loaded.settings, &args, source)?;
         if !is_later {
             self.seen.push(setting);
+            self.explicit.push(setting);
         }
         if depth > 0 && !self.loaded.included.contains(&setting) {
             self.loaded.included.push(setting);

@@ -16,6 +16,7 @@ pub mod docs;
 pub mod file;
 pub mod kind;
 mod maxmemory;
+mod profile;
 pub mod rewrite;
 mod set;
 pub mod shared;
@@ -24,6 +25,7 @@ pub mod table;
 mod tests;
 
 pub use maxmemory::MemoryBase;
+pub use profile::Profile;
 pub use set::{Caller, SetError};
 pub use table::{Settings, TABLE};
 

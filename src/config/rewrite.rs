@@ -2,7 +2,7 @@
 //!
 //! Comments, blank lines, the order and all lines that are still correct stay unchanged. Outdated
 //! lines are replaced in place. Additional lines, and non-default settings that have no line, are
-//! appended under a single marker.
+//! appended under a single marker. The defaults are those of the node's profile.
 
 use super::file::split_directive;
 use super::kind::Source;
@@ -32,13 +32,13 @@ fn rewrite_some(
     rewritten: &'static [Setting],
     included: &[&'static Setting],
 ) -> Vec<u8> {
-    let defaults = Settings::default();
+    let defaults = settings.defaults();
     let mut lines = parse(text);
     let mut appended = Vec::new();
     for setting in rewritten {
         let is_included = included.contains(&setting);
         let places = places_of(&lines, setting);
-        if !is_included && is_set_by(&lines, &places, setting, settings) {
+        if !is_included && is_set_by(&lines, &places, setting, settings, &defaults) {
             continue;
         }
         let is_default = setting.is_same(settings, &defaults);
@@ -91,8 +91,9 @@ fn is_set_by(
     places: &[usize],
     setting: &'static Setting,
     settings: &Settings,
+    defaults: &Settings,
 ) -> bool {
-    let mut from_file = Settings::default();
+    let mut from_file = defaults.clone();
     for (index, place) in places.iter().enumerate() {
         let args: Vec<&[u8]> = lines[*place].args.iter().map(Vec::as_slice).collect();
         let source = if index == 0 { Source::FirstLine } else { Source::LaterLine };

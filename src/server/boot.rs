@@ -46,7 +46,8 @@ use crate::base::{KeyHasher, ReplId, Rng};
 use crate::cluster::state::State;
 use crate::commands::table::RenameError;
 use crate::commands::{self, FAMILIES, Table};
-use crate::config::Settings;
+use crate::config::kind::Choices;
+use crate::config::{Profile, Settings};
 use crate::engine::unix_millis;
 use crate::keyspace::Keyspace;
 use crate::state::conditions::Condition;
@@ -217,6 +218,9 @@ fn prepare_process(
     if let Err(error) = huge_pages {
         tracing::warn!(%error, "disable-thp: could not turn off transparent huge pages");
     }
+    if settings.profile != Profile::None {
+        tracing::info!(profile = %settings.profile.keyword(), "using the defaults of a profile");
+    }
     unsupported::log_ineffective(settings, None);
     Ok(shared)
 }
@@ -275,7 +279,7 @@ fn set_initial_role(server: &Server) -> bool {
     let loads_aof = server.settings.load().appendonly;
     server.refresh_role(server.identity.started);
     let follows = replicate_at_start(server);
-    let has_data = !server.identity.is_sentinel && snapshot::exists(server);
+    let has_data = !server.identity.is_sentinel && snapshot::is_wanted_at_start(server);
     let is_loading = loads_aof || follows || has_data;
     server.conditions.set(Condition::LOADING, is_loading);
     if !is_loading {

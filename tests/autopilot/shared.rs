@@ -161,6 +161,19 @@ fn settings_are_validated_shared_and_removed() {
 
 #[test]
 #[ignore = "slow"]
+fn shared_setting_hides_the_default_of_a_profile_until_it_is_unset() {
+    let fleet = formed("--profile cache");
+    let mut client = fleet.client();
+    client.check("CONFIG SET maxmemory-policy noeviction => +OK");
+    check_all(&fleet, "CONFIG GET maxmemory-policy => noeviction");
+    let info = fleet.nodes[0].client().run("INFO autopilot").text();
+    assert!(info.contains("shared_settings:") && !info.contains("shared_overrides:"), "{info}");
+    client.check("CONFIG UNSET maxmemory-policy => 1");
+    check_all(&fleet, "CONFIG GET maxmemory-policy => allkeys-adaptive");
+}
+
+#[test]
+#[ignore = "slow"]
 fn change_that_could_not_be_undone_is_refused() {
     let fleet = formed("");
     let mut client = fleet.client();

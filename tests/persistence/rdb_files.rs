@@ -205,3 +205,33 @@ fn files_are_written_where_dir_says() {
     assert!(client.run("SAVE").is_ok());
     assert!(server.directory().join("dump.rdb").exists());
 }
+
+#[test]
+fn cache_profile_without_persistence_ignores_and_keeps_a_snapshot() {
+    let cache = ["--profile", "cache", "--repl-diskless-sync", "no"];
+    let [mut primary, mut replica] = [(); 2].map(|()| TestServer::start(&cache));
+    let snapshot = |node: &TestServer| fs::read(node.directory().join("dump.rdb")).expect("a file");
+    let saved = [&mut primary, &mut replica].map(|node| {
+        node.client().check("SET old 1 => +OK\nSAVE => +OK");
+        node.stop();
+        snapshot(node)
+    });
+    // A replica starts in the LOADING state even without a file. This primary is not up yet.
+    let port = primary.port().to_string();
+    replica.set_directives(&[&cache[..], &["--replicaof", "127.0.0.1", &port]].concat());
+    for node in [&mut replica, &mut primary] {
+        node.restart();
+        assert!(node.client().run("GET old").is_null());
+        assert!(node.log().contains("ignoring a leftover snapshot"));
+    }
+    primary.client().check("SET new 1 => +OK");
+    eventually("the full sync has ended", || {
+        replica.client().run("GET new").to_string() == "\"1\""
+    });
+    assert_eq!([snapshot(&primary), snapshot(&replica)], saved);
+
+    primary.stop();
+    primary.set_directives(&[&cache[..], &["--save", "3600 1"]].concat());
+    primary.restart();
+    assert_eq!(primary.client().run("GET old").text(), "1");
+}

@@ -47,8 +47,11 @@ impl Settings {
     /// Whether `autopilot-give-up-lost` is set together with a setting that keeps data.
     #[must_use]
     pub fn has_give_up_conflict(&self) -> bool {
-        let keeps_data = self.appendonly || !self.save.is_empty() || self.min_replicas_to_ack > 0;
-        self.autopilot_give_up_lost && keeps_data
+        self.autopilot_give_up_lost && self.keeps_data()
+    }
+
+    pub(in crate::config) fn keeps_data(&self) -> bool {
+        self.appendonly || !self.save.is_empty() || self.min_replicas_to_ack > 0
     }
 
     /// Whether `autopilot-give-up-lost` is in force. A shared value has no effect on a node whose

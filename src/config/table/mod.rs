@@ -47,8 +47,8 @@ use security::security;
 use tls::tls;
 use types::types;
 
-use super::Setting;
 use super::kind::*;
+use super::{Profile, Setting};
 use crate::base::Millis;
 use crate::spec::config::{ConfigFlags, ConfigSpec, When};
 use crate::spec::event::EventClass;

@@ -41,6 +41,10 @@ choices! {
 macro_rules! process {
     ($done:tt $later:tt) => {
         $crate::config::declare::collect! { $done $later "Process" {
+            /// A set of other defaults. `cache` selects those of the recommended cache, which
+            /// docs/operating/autopilot.md lists. A directive overrides them wherever it stands.
+            profile: Profile = Profile::None, Choice, AtStart + OURS;
+
             /// How many threads serve clients. Zero is one per processor core.
             worker_threads: u32 = 0, Int(0..=512), AtStart + OURS;
 

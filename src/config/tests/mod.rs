@@ -3,6 +3,7 @@
 mod disk;
 mod docs;
 mod file;
+mod profile;
 mod rewrite;
 mod set;
 mod values;

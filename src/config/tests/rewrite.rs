@@ -84,7 +84,10 @@ fn rewriting_keeps_the_meaning() {
     };
     for seed in seeds(400) {
         let mut rng = Rng::from_seed(seed);
-        let (first, second) = (random_settings(&mut rng), random_settings(&mut rng));
+        let (mut first, mut second) = (random_settings(&mut rng), random_settings(&mut rng));
+        for settings in [&mut first, &mut second] {
+            settings.profile = [Profile::None, Profile::Cache][rng.index(2)];
+        }
         let file = rewrite(b"# head\nhz 5\nhz 6\n\nsave 1 1\n", &first, &[]);
         let read = reads(&file).unwrap_or_else(|refusal| panic!("seed {seed}: {refusal}"));
         assert!(read.settings == first, "seed {seed}: {}", text(&file));

@@ -263,7 +263,7 @@ impl FullSyncs {
     }
 
     /// Writes the snapshot to a file. The file becomes the node's RDB file, unless FLUSHALL has run
-    /// meanwhile. `flushes` is the FLUSHALL count at the start.
+    /// meanwhile or the node ignores that file. `flushes` is the FLUSHALL count at the start.
     fn write_file(&self, mut dataset: Dataset, point: SyncPoint, flushes: u64) -> io::Result<File> {
         let settings = self.server.settings();
         let name = Path::new(OsStr::from_bytes(&settings.dbfilename));
@@ -273,7 +273,8 @@ impl FullSyncs {
         let mut file = snapshot::start(paced, settings.rdbchecksum, &header)?;
         write_dataset(&mut dataset, &mut file)?;
         let file = snapshot::finish(file, dataset.needs())?;
-        if self.server.persistence.flushes.load(Ordering::Relaxed) != flushes {
+        let was_flushed = self.server.persistence.flushes.load(Ordering::Relaxed) != flushes;
+        if was_flushed || settings.ignores_snapshot() {
             return Ok(file);
         }
         replacement.place(name)?;

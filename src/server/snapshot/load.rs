@@ -48,7 +48,8 @@ impl LoadError {
     }
 }
 
-/// Loads `dbfilename` into an empty keyspace; without such a file it stays empty. Blocks.
+/// Loads `dbfilename` into an empty keyspace, which stays empty if the file is missing or ignored.
+/// Blocks.
 ///
 /// # Errors
 /// See [`LoadError`]; the keyspace may then be partly loaded.
@@ -59,7 +60,9 @@ pub(in crate::server) fn load_at_start(server: &Server) -> Result<(), LoadError>
     let options =
         SnapshotLoadOptions { resumes: true, keeps_expired, ..SnapshotLoadOptions::default() };
     let attempt = || load(server, options).map(drop);
-    replication::load_own_files(server, None, attempt, LoadError::no_room)?;
+    if !server.settings.load().ignores_snapshot() {
+        replication::load_own_files(server, None, attempt, LoadError::no_room)?;
+    }
     server.log_if_wanted();
     Ok(())
 }

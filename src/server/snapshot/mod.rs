@@ -23,3 +23,17 @@ use crate::state::Server;
 pub(super) fn exists(server: &Server) -> bool {
     file::path(server).exists()
 }
+
+/// Whether a starting node has a snapshot file to load. Logs a file that the node ignores.
+pub(super) fn is_wanted_at_start(server: &Server) -> bool {
+    let exists = exists(server);
+    if exists && server.settings.load().ignores_snapshot() {
+        tracing::warn!(
+            path = %file::path(server).display(),
+            "ignoring a leftover snapshot, because `profile cache` has no persistence; to load the \
+             file, start with `save` points or `appendonly yes`"
+        );
+        return false;
+    }
+    exists
+}

@@ -103,10 +103,12 @@ impl Overlay {
     }
 
     /// The shared settings whose local value differs from both the shared value and the default.
-    pub fn overrides(&self) -> impl Iterator<Item = &String> {
-        let differs = |(name, own): &(&String, &String)| {
-            let default =
-                Setting::find(name.as_bytes()).map(|it| it.argument(&Settings::default()));
+    pub fn overrides(&self, in_force: &Settings) -> impl Iterator<Item = &String> {
+        let mut own = in_force.clone();
+        swap_settings(&mut own, &self.own_settings);
+        let defaults = own.defaults();
+        let differs = move |(name, own): &(&String, &String)| {
+            let default = Setting::find(name.as_bytes()).map(|it| it.argument(&defaults));
             ![default.as_ref(), self.document.settings.get(*name)].contains(&Some(own))
         };
         self.own_settings.iter().filter(differs).map(|it| it.0)

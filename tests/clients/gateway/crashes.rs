@@ -1,4 +1,4 @@
-//! Client-side caches and socket.io on the manual's cache, while each primary crashes in turn.
+//! Client-side caches and socket.io on the recommended cache, while each primary crashes in turn.
 //!
 //! A *reader* is a program with client-side caching. For each shard's tag, it reads the key of that
 //! name, which it caches, and then a new key, which needs the shard. It prints one line for each
@@ -10,7 +10,6 @@ use support::{TestServer, client_libraries, eventually, gateway, set_node_timeou
 use super::application::{Part, process};
 use super::deployment::{command, manage};
 
-const MANUAL: &str = include_str!("../../../docs/operating/autopilot.md");
 /// A hash tag of each shard.
 const TAGS: [&str; 3] = ["b", "c", "a"];
 /// The node timeout that postpones a failover until the test lowers it.
@@ -82,15 +81,12 @@ struct Cache {
 
 impl Cache {
     fn start() -> Cache {
-        let section = MANUAL.split_once("## A cache\n").expect("the manual's section").1;
-        let recipe = section.split("```").nth(1).expect("its directives").lines().skip(1);
-        let mut line = format!(
+        let line = format!(
             "--cluster-enabled yes --cluster-node-timeout {NO_FAILOVER} --worker-threads 1 \
              --repl-diskless-sync-delay 0 --cluster-replica-no-failover yes \
-             --cluster-replica-validity-factor 0"
+             --cluster-replica-validity-factor 0 --profile cache"
         );
-        line.extend(recipe.flat_map(|directive| [" --", directive]));
-        let directives: Vec<_> = line.split(' ').map(|it| it.trim_matches('"')).collect();
+        let directives: Vec<_> = line.split(' ').collect();
         let nodes: Vec<_> = (0..6).map(|_| gateway::node(&directives)).collect();
         let addresses: Vec<_> = nodes.iter().map(|node| node.address().to_string()).collect();
         manage(&format!("create --replicas 1 --yes {}", addresses.join(" ")));

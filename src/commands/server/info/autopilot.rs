@@ -31,7 +31,7 @@ pub(super) const FIELDS: &[Field] = &[
     text(
         "shared_overrides",
         "Those that hide a value of this node other than the default.",
-        |it| names(it.server.autopilot.overlay.load().overrides()),
+        |it| names(it.server.autopilot.overlay.load().overrides(it.settings)),
     ),
     text(
         "shared_user_overrides",

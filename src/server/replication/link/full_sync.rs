@@ -95,6 +95,9 @@ impl PrimaryLink {
         let (loaded, is_ambiguous) = noting_ambiguity(|| self.load(&mut received.file, id, offset));
         loaded?;
         let settings = server.settings.load_full();
+        if settings.ignores_snapshot() {
+            return Ok(());
+        }
         let name = Path::new(OsStr::from_bytes(&settings.dbfilename));
         data_file::sync_data(&received.file)?;
         received.place(name)?;
