@@ -241,3 +241,40 @@ fn a_node_without_the_secret_can_join() {
         support::shards::tool(&format!("add-node {} 127.0.0.1:{}", node.address(), local.port));
     assert!(is_done, "{output}");
 }
+
+#[test]
+fn up_refuses_a_cache_that_is_too_small_or_would_replace_other_nodes() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let local = Local { dir: directory.path(), port: free_port() };
+    let port = local.port.to_string();
+    let refuses = |options: &[&str], reason: &str| {
+        let (ok, output) = local.run(&[&["up", "--port", &port, "--profile"], options].concat());
+        assert!(!ok && output.contains(reason), "{output}");
+    };
+    refuses(&["fast"], "possible values: cache");
+    refuses(&["cache", "--single-shard"], "cannot be used with");
+    refuses(&["cache", "--masters", "2"], "needs `--masters 3`");
+    std::fs::create_dir(local.dir.join(&port)).expect("a directory");
+    refuses(&["cache"], "lack `profile cache`");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_local_cache_has_the_autopilot_and_restarts_empty_with_its_shape() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let first = std::iter::repeat_with(two_ports).find(|first| free_port() == first + 2);
+    let local = Local { dir: directory.path(), port: first.expect("three ports in a row") };
+    let port = local.port.to_string();
+    for options in [&["--profile", "cache", "--replicas", "0"][..], &[]] {
+        let (ok, output) = local.run(&[&["up", "--port", &port], options].concat());
+        assert!(ok && output.contains("a cache of 3 primaries and 0 replicas"), "{output}");
+        Client::connect(local.port).check(
+            "CONFIG GET profile => cache
+             INFO autopilot => autopilot_state:ok",
+        );
+        let increment = || redis_cli(&["-c", "-p", &port, "INCR", "starts"]).1;
+        assert_eq!(increment(), "1\n");
+        let (ok, output) = local.run(&["down"]);
+        assert!(ok && !output.contains("saving"), "{output}");
+    }
+}

@@ -2,6 +2,7 @@
 //!
 //! The nodes include the secret from a file, because every user can read a command line. It is
 //! their `cluster-secret-alternate`, so that nodes without it, such as Redis nodes, can still join.
+//! In a cache it is their `cluster-secret`, which the autopilot requires.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, ErrorKind, Write};
@@ -9,6 +10,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use super::node::{Node, failed};
+use super::shape::Kind;
 use super::{LocalError, existing_nodes};
 
 /// The file with the secret, next to the nodes' directories.
@@ -28,7 +30,7 @@ impl Gateway {
     ///
     /// # Errors
     /// If the file cannot be written.
-    pub(super) fn prepare(dir: &Path, tls: bool) -> Result<Gateway, LocalError> {
+    pub(super) fn prepare(dir: &Path, kind: Kind, tls: bool) -> Result<Gateway, LocalError> {
         let path = dir.join(SECRET_FILE);
         if !path.exists() {
             match existing_nodes(dir).unwrap_or_default().iter().any(Node::is_running) {
@@ -36,7 +38,7 @@ impl Gateway {
                     eprintln!("no gateway: the running nodes lack its secret; run `local down`")
                 }
                 false => fs::create_dir_all(dir)
-                    .and_then(|()| create_secret(&path))
+                    .and_then(|()| create_secret(&path, kind))
                     .map_err(|it| failed(format!("could not create {}", path.display()), it))?,
             }
         }
@@ -82,14 +84,15 @@ pub(super) fn delete_secret(dir: &Path) -> Result<(), LocalError> {
 }
 
 /// Creates the whole file, or none.
-fn create_secret(path: &Path) -> io::Result<()> {
+fn create_secret(path: &Path, kind: Kind) -> io::Result<()> {
     let mut random = [0; 32];
     aws_lc_rs::rand::fill(&mut random).map_err(io::Error::other)?;
     let secret = random.map(|byte| format!("{byte:02x}")).concat();
     let unfinished = path.with_extension("new");
     drop(fs::remove_file(&unfinished));
     let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&unfinished)?;
-    writeln!(file, "cluster-secret-alternate {secret}")?;
+    let setting = if kind == Kind::Cache { "cluster-secret" } else { "cluster-secret-alternate" };
+    writeln!(file, "{setting} {secret}")?;
     file.sync_all()?;
     fs::rename(unfinished, path)
 }

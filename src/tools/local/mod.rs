@@ -18,7 +18,7 @@ use clap::Subcommand;
 use self::certificates::Certificates;
 use self::gateway::Gateway;
 use self::node::{Data, Node, failed};
-use self::shape::Shape;
+use self::shape::{Kind, Shape};
 use crate::base::Slot;
 use crate::base::error::with_causes;
 use crate::resp::Value;
@@ -46,6 +46,10 @@ pub enum Action {
         /// and fails over without losing an acknowledged write.
         #[arg(long, conflicts_with_all = ["masters", "replicas", "sentinel"])]
         single_shard: bool,
+        /// Start the recommended cache, with the autopilot. Its nodes share 75% of the memory, and
+        /// save no keys. A restarted cache keeps its profile and its number of nodes.
+        #[arg(long, value_parser = ["cache"], conflicts_with_all = ["sentinel", "single_shard"])]
+        profile: Option<String>,
         /// Use TLS on every link, with a new CA. A restarted deployment keeps its certificates.
         #[arg(long)]
         tls: bool,
@@ -57,7 +61,7 @@ pub enum Action {
         #[arg(long, default_value = DIR)]
         dir: PathBuf,
     },
-    /// Stop the nodes that `up` started; they save their data, and the next `up` loads it.
+    /// Stop the nodes that `up` started; except in a cache, they save their data for the next `up`.
     ///
     /// A node with a password gets the one in REDISCLI_AUTH, or else a signal.
     Down {
@@ -97,14 +101,23 @@ enum LocalError {
     NotTls(String),
     #[error("the nodes in {0} are no single shard: run `local down --wipe`, or use `--dir`")]
     NotSingleShard(String),
+    #[error("the nodes in {0} lack `profile cache`: run `local down --wipe`, or use `--dir`")]
+    NotCache(String),
+    #[error("a cache needs `--masters 3` or more, because fewer primaries cannot fail over")]
+    SmallCache,
 }
 
 /// Runs the subcommand.
 pub fn run(action: Action) -> ExitCode {
     let result = match action {
         Action::Up { sentinel: true, tls, port, dir, .. } => sentinel::up(port, &dir, tls),
-        Action::Up { masters, replicas, single_shard, tls, port, dir, .. } => {
-            Shape::choose(masters, replicas, single_shard, &dir)
+        Action::Up { masters, replicas, single_shard, profile, tls, port, dir, .. } => {
+            let kind = match (single_shard, profile) {
+                (true, _) => Kind::SingleShard,
+                (false, Some(_)) => Kind::Cache,
+                (false, None) => Kind::Plain,
+            };
+            Shape::choose(masters, replicas, kind, &dir)
                 .and_then(|shape| up(shape, port, &dir, tls))
         }
         Action::Down { dir, wipe } => down(&dir, wipe),
@@ -119,18 +132,20 @@ pub fn run(action: Action) -> ExitCode {
 }
 
 fn up(shape: Shape, port: u16, dir: &Path, tls: bool) -> Result<(), LocalError> {
-    let Shape { masters, replicas, is_single_shard, splits_transactions } = shape;
+    let Shape { masters, replicas, kind, splits_transactions } = shape;
     let nodes = nodes(dir, port, masters * (1 + replicas))?;
     let to_start: Vec<&Node> = nodes.iter().filter(|node| !node.is_running()).collect();
     to_start.iter().try_for_each(|node| node.check_ports_are_free())?;
     let certificates = prepare_certificates(dir, tls)?;
-    let gateway = Gateway::prepare(dir, certificates.exist())?;
+    let gateway = Gateway::prepare(dir, kind, certificates.exist())?;
+    let directives = shape.directives(&nodes);
+    let directives: Vec<&str> = directives.split(' ').collect();
     let started = to_start.iter().try_for_each(|node| {
         let listen = node.listen_directives().into_iter().chain(gateway.directives(node));
         let listen: Vec<String> =
             listen.flat_map(|(name, value)| [format!("--{name}"), value]).collect();
         let listen: Vec<&str> = listen.iter().map(String::as_str).collect();
-        node.start(&[&["server"], &listen[..], &shape.directives()].concat())?;
+        node.start(&[&["server"], &listen[..], &directives[..]].concat())?;
         shape.record(node)
     });
     if let Err(error) = started.and_then(|()| form(&nodes, shape)) {
@@ -139,9 +154,10 @@ fn up(shape: Shape, port: u16, dir: &Path, tls: bool) -> Result<(), LocalError> 
         return Err(error);
     }
     let replicas = masters * replicas;
-    let what = match is_single_shard {
-        true => format!("a single shard of {} nodes is up", nodes.len()),
-        false => format!("{masters} primaries and {replicas} replicas are up"),
+    let what = match kind {
+        Kind::Plain => format!("{masters} primaries and {replicas} replicas are up"),
+        Kind::SingleShard => format!("a single shard of {} nodes is up", nodes.len()),
+        Kind::Cache => format!("a cache of {masters} primaries and {replicas} replicas is up"),
     };
     println!("{what}, ports {port} to {}", last(&nodes));
     print_connect_hint(port, gateway.port(&nodes), &certificates);
@@ -223,6 +239,9 @@ fn dir_option(dir: &Path) -> String {
 fn form(nodes: &[Node], shape: Shape) -> Result<(), LocalError> {
     let masters = usize::from(shape.masters);
     nodes.iter().try_for_each(Node::wait_until_answering)?;
+    if shape.kind == Kind::Cache {
+        return nodes.iter().try_for_each(|node| node.wait("autopilot_state:ok", has_its_shape));
+    }
     let are_new = nodes.iter().map(Node::is_new).collect::<Result<Vec<_>, _>>()?;
     let is_new = are_new.iter().all(|new| *new);
     if is_new {
@@ -237,7 +256,7 @@ fn form(nodes: &[Node], shape: Shape) -> Result<(), LocalError> {
             node.wait("links to all other nodes", |node| sees_all(node, nodes.len(), masters))?;
         }
     }
-    for node in nodes.iter().filter(|_| shape.is_single_shard) {
+    for node in nodes.iter().filter(|_| shape.kind == Kind::SingleShard) {
         node.wait("the durability guarantee", |node| {
             let info = Info::parse(&node.query("INFO", "replication")?);
             let is_linked = !info.is_replica() || info.is_linked();
@@ -247,6 +266,13 @@ fn form(nodes: &[Node], shape: Shape) -> Result<(), LocalError> {
         })?;
     }
     Ok(())
+}
+
+/// Whether `node` serves keys, and its autopilot has nothing left to do or is paused.
+fn has_its_shape(node: &Node) -> Result<bool, LocalError> {
+    let info = Info::parse(&node.query("INFO", "autopilot")?);
+    let is_paused = info.text("autopilot_reason").contains("autopilot-paused");
+    Ok((info.text("autopilot_state") == "ok" || is_paused) && node.is_ok()?)
 }
 
 /// Whether `node` has a bus link to all `count` nodes and knows their roles. Its state is `ok`
@@ -305,10 +331,11 @@ fn down(dir: &Path, wipe: bool) -> Result<(), LocalError> {
     if running.is_empty() {
         println!("nothing is running from {}", dir.display());
     }
-    if !wipe && !running.is_empty() {
+    let saves = !wipe && !nodes.iter().any(shape::is_cache);
+    if saves && !running.is_empty() {
         println!("saving and stopping {} nodes", running.len());
     }
-    stop(&running, if wipe { Data::Discard } else { Data::Save })?;
+    stop(&running, if saves { Data::Save } else { Data::Discard })?;
     running.iter().for_each(|node| println!("port {}: stopped", node.port()));
     if wipe {
         // Delete only the nodes' subdirectories, because `dir` may contain other files.
@@ -321,7 +348,8 @@ fn down(dir: &Path, wipe: bool) -> Result<(), LocalError> {
         gateway::delete_secret(dir)?;
         drop(fs::remove_dir(dir));
     } else if !running.is_empty() {
-        println!("their data is kept in {}, for the next `local up`", dir.display());
+        let what = if saves { "their data" } else { "the cache's configuration" };
+        println!("{what} is kept in {}, for the next `local up`", dir.display());
     }
     Ok(())
 }

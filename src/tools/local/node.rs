@@ -55,6 +55,10 @@ impl Node {
         self.address.port()
     }
 
+    pub(super) fn address(&self) -> SocketAddr {
+        self.address
+    }
+
     pub(super) fn dir(&self) -> &Path {
         &self.dir
     }
