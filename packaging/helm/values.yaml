@@ -1,7 +1,10 @@
 # The manual is docs/operating/kubernetes.md.
 
+# -- `cache` selects the recommended cache: the server's `profile cache`, and the preset `cache`.
+profile: ""
 # -- `durable` for queues and locks, or `cache`; see presets/. An upgrade cannot change it.
-preset: durable
+# By default `durable`, unless there is a profile.
+preset: ""
 # -- The number of shards. By default the preset's: 1 for durable, 3 for cache.
 shards: null
 # -- The replicas of each primary. By default the preset's: 2 for durable, 1 for cache.
@@ -26,12 +29,8 @@ config:
   repl-diskless-sync-delay: 0
   shutdown-on-sigterm: failover
   save: ""
-  # No preset sets the directives below, so that an upgrade does not change what clients see.
-  # Release 0.2.0 does not know them. Give a new cache these three:
-  #   autopilot-give-up-lost: "yes"
-  #   gateway-split-transactions: "yes"
-  #   gateway-outage-timeout: 500
-  # Give a new single shard this one:
+  # No preset sets the directive below, so that an upgrade does not change what clients see.
+  # Give it to a new single shard:
   #   gateway-cluster-commands: "no"
 
 image:

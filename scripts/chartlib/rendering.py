@@ -15,7 +15,7 @@ from chartlib.container import STAND_IN_VALUES, Engine, decode
 from chartlib.job_scripts import check_job_scripts
 from chartlib.objects import ADDITIONS, SWITCHES, check_objects
 from chartlib.tools import CHART, Json, eventually, expect_refusal, make_certificate, run
-from chartlib.upgrades import check_reused_values, check_upgrades, render
+from chartlib.upgrades import check_profile, check_reused_values, check_upgrades, render
 
 AWKWARD_PASSWORD = "a \"long\" 'password' with $(signs), \\n, # and ü"
 REFUSALS = {
@@ -52,6 +52,9 @@ REFUSALS = {
     "backup.s3.prefix=a/../b": "/backup/s3/prefix",
     r"backup.podLabels.app\.kubernetes\.io/name=redpoll": "the selector's labels",
     "preset=fast": "/preset",
+    "profile=fast": "/profile",
+    "preset=durable,profile=cache": "needs the preset cache",
+    "config.profile=cache": "set profile=cache",
     "replicaCount=3": "'replicaCount' not allowed",
 }
 OPTIONS = {
@@ -81,6 +84,8 @@ VARIANTS: list[tuple[Json, int, dict[str, str]]] = [
              "repl-backlog-size": str(61 << 20), "cluster-secret-alternate": ""}),
     ({"preset": "cache"}, 6, {"maxmemory-policy": "allkeys-adaptive", "appendonly": "no", "save": "",
                               "min-replicas-to-ack": "0", "repl-backlog-size": str(30 << 20)}),
+    ({"profile": "cache", "config": {"gateway-outage-timeout": 0, "appendonly": True}}, 6,
+     {"gateway-outage-timeout": "0", "gateway-split-transactions": "yes", "autopilot-give-up-lost": "no"}),
     ({"shards": 3, "config": {"cluster-single-shard": False}}, 9, {"autopilot-shards": "3"}),
     (OPTIONS, 3, {"port": "0", "maxmemory": "100000000", "activedefrag": "no", "tls-auth-clients": "yes",
                   "hash-max-listpack-entries": "0", "availability-zone": "host-a",
@@ -93,7 +98,7 @@ RECIPES: dict[str, tuple[int, dict[str, str]]] = {
                     "gateway-split-transactions": "no", "gateway-outage-timeout": "0"}),
     "cache": (6, {"cluster-require-full-coverage": "no", "gateway-cluster-commands": "yes",
                   "gateway-split-transactions": "yes", "gateway-outage-timeout": "500",
-                  "autopilot-give-up-lost": "yes"}),
+                  "gateway-contain-outages": "yes", "autopilot-give-up-lost": "yes"}),
 }
 
 
@@ -115,7 +120,7 @@ def documented_installations() -> dict[str, str]:
     """The `--set` values of each `helm install` command in the manual, by preset."""
     page = Path("docs/operating/kubernetes.md").read_text().replace("\\\n", "")
     commands = re.findall(r"^helm install .*", page, re.MULTILINE)
-    return {re.findall(r"preset=(\w+)", it)[0]: ",".join(re.findall(r"--set (\S+)", it)) for it in commands}
+    return {re.findall(r"(?:preset|profile)=(\w+)", it)[0]: ",".join(re.findall(r"--set (\S+)", it)) for it in commands}
 
 
 def check_variant(engine: Engine, values: Json, pods: int, settings: dict[str, str], *flags: str) -> None:
@@ -169,7 +174,8 @@ def main() -> None:
     assert yaml.safe_load(Path(CHART, "Chart.yaml").read_text())["appVersion"] == version, "appVersion is stale"
     for values, reason in REFUSALS.items():
         expect_refusal(reason, "helm", "template", CHART, "--set", values)
-    check_upgrades([values for values, _, _ in VARIANTS])
+    check_upgrades([values for values, _, _ in VARIANTS if "profile" not in values])
+    check_profile()
     check_reused_values(engine.work, [{}, {"preset": "cache"}, OPTIONS, SWITCHES, ADDITIONS])
     check_objects()
     with_backups = render(BACKUP_ALERTS, {})

@@ -9,8 +9,10 @@ from chartlib.tools import CHART, Json
 
 # The directives that 0.2.0 does not know, with their defaults and with other values.
 DEFAULTS: Json = {"autopilot-give-up-lost": False, "gateway-cluster-commands": True,
+                  "gateway-contain-outages": False,
                   "gateway-outage-timeout": 0, "gateway-split-transactions": "no"}
 OPTED_IN: Json = {"autopilot-give-up-lost": True, "gateway-cluster-commands": False,
+                  "gateway-contain-outages": True,
                   "gateway-outage-timeout": 500, "gateway-split-transactions": "yes"}
 
 
@@ -46,6 +48,16 @@ def check_upgrades(variants: list[Json]) -> None:
         assert recent_directives(take_pod_template(opted_in)) == list(wanted), "the pod template lacks a directive"
         take_pod_template(existing)
         assert opted_in == existing, "opting in changes more than the pod template"
+
+
+def check_profile() -> None:
+    """An existing cache can opt in to the profile, which its old pods do not know."""
+    existing = render({"preset": "cache"}, {})
+    opted_in = render({"preset": "cache", "profile": "cache"}, {}, "--is-upgrade")
+    assert render({"profile": "cache"}, {}) == opted_in, "the profile does not select its preset"
+    assert "profile cache" not in json.dumps(take_pod_template(existing)), "the preset sets the profile"
+    assert "profile cache" in json.dumps(take_pod_template(opted_in)), "the pod template lacks the profile"
+    assert opted_in == existing, "the profile changes more than the pod template"
 
 
 def check_reused_values(work: Path, variants: list[Json]) -> None:

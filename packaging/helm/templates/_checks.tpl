@@ -2,6 +2,12 @@
 {{- define "redpoll.checkValues" -}}
 {{- $cluster := include "redpoll.cluster" . | fromYaml }}
 {{- $acks := get $cluster.config "min-replicas-to-ack" | int }}
+{{- if and .Values.profile (ne .Values.profile (include "redpoll.preset" .)) }}
+  {{- fail "profile=cache needs the preset cache: leave preset out. A durable release cannot become a cache" }}
+{{- end }}
+{{- if hasKey $cluster.config "profile" }}
+  {{- fail "config.profile is a value of its own: set profile=cache" }}
+{{- end }}
 {{- if and (eq (get $cluster.config "cluster-single-shard" | lower) "yes") (gt (int $cluster.shards) 1) }}
   {{- fail "cluster-single-shard allows only one shard: set config.cluster-single-shard=no if your applications keep each transaction and script within one slot" }}
 {{- end }}
@@ -57,7 +63,7 @@
 {{- end }}
 {{- with ((lookup "apps/v1" "StatefulSet" .Release.Namespace (include "redpoll.fullname" .)).metadata).annotations }}
   {{- $leaving := sub (get . "redpoll/nodes") $nodes }}
-  {{- if ne (get . "redpoll/preset") $.Values.preset }}
+  {{- if ne (get . "redpoll/preset") (include "redpoll.preset" $) }}
     {{- fail (printf "the preset cannot change: set preset=%s, or install another release" (get . "redpoll/preset")) }}
   {{- else if ne (get . "redpoll/tls") (empty $.Values.tls.existingSecret | ternary "no" "yes") }}
     {{- fail "a rolling update cannot turn TLS on or off: see docs/operating/kubernetes-maintenance.md" }}

@@ -41,16 +41,23 @@ the image. The presets must not set them either, or an upgrade would change what
 {{- define "redpoll.recentDefaults" -}}
 autopilot-give-up-lost: "no"
 gateway-cluster-commands: "yes"
+gateway-contain-outages: "no"
 gateway-outage-timeout: "0"
 gateway-split-transactions: "no"
 {{- end }}
 
-{{/* The recent directives that the values set. A default is left out, so that 0.2.0 starts with it. */}}
+{{/*
+The profile, and the recent directives that the values set. A default is left out, so that 0.2.0
+starts with it, unless it must override the profile's.
+*/}}
 {{- define "redpoll.podDirectives" -}}
 {{- $config := (include "redpoll.cluster" . | fromYaml).config }}
+{{- with .Values.profile }}
+profile {{ . }}
+{{- end }}
 {{- range $name, $default := include "redpoll.recentDefaults" . | fromYaml }}
-{{- $value := get $config $name | toString | default $default }}
-{{- if ne $value $default }}
+{{- $value := get $config $name | toString }}
+{{- if and $value (or $.Values.profile (ne $value $default)) }}
 {{ $name }} {{ $value }}
 {{- end }}
 {{- end }}

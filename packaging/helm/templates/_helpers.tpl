@@ -48,9 +48,14 @@ labels:
   {{- include "redpoll.labels" . | nindent 2 }}
 {{- end }}
 
+{{/* The preset's name. A profile has the preset of the same name. */}}
+{{- define "redpoll.preset" -}}
+{{ .Values.preset | default .Values.profile | default "durable" }}
+{{- end }}
+
 {{/* The preset with the values applied, and `nodes`, the number of nodes in its shape. As YAML. */}}
 {{- define "redpoll.cluster" -}}
-{{- $cluster := .Files.Get (printf "presets/%s.yaml" .Values.preset) | fromYaml }}
+{{- $cluster := .Files.Get (printf "presets/%s.yaml" (include "redpoll.preset" .)) | fromYaml }}
 {{- range $name, $value := pick .Values "shards" "replicasPerShard" }}
   {{- if not (kindIs "invalid" $value) }}{{ $_ := set $cluster $name $value }}{{ end }}
 {{- end }}

@@ -6,7 +6,7 @@ kind: StatefulSet
 metadata:
   {{- include "redpoll.metadata" . | nindent 2 }}
   annotations:
-    redpoll/preset: {{ .Values.preset }}
+    redpoll/preset: {{ include "redpoll.preset" . }}
     redpoll/nodes: {{ $cluster.nodes | quote }}
     redpoll/tls: {{ empty .Values.tls.existingSecret | ternary "no" "yes" | quote }}
 spec:
