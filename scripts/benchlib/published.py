@@ -96,8 +96,8 @@ or from another binary, and refuses to combine results of different machines or 
 The sections `compression` and `documents` need `--values DIRECTORY`. Each `.bin` file there is a sequence of values, each after its length as
 a little-endian 32-bit integer. The page quotes the directory's file `CREDIT`, if there is one.
 
-The sections `deployment`, `outages` and `flow-control` read their settings from the Helm chart's cache preset and from
-[the manual](operating/autopilot.md#a-cache). `deployment` includes twemproxy and memcached if `nutcracker` and
+The sections `deployment`, `outages` and `flow-control` use the settings of the Helm chart's cache preset, and
+[`profile cache`](operating/autopilot.md#a-cache). `deployment` includes twemproxy and memcached if `nutcracker` and
 `memcached` are on the PATH.
 
 The section `traces` needs `--traces DIRECTORY`, and includes memcached if that is installed. `gateway` needs

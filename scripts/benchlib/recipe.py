@@ -1,4 +1,4 @@
-"""The recommended cache as a local cluster, with the settings of the Helm chart and the manual."""
+"""The recommended cache as a local cluster, with `profile cache` and the Helm chart's settings."""
 
 import contextlib
 import copy
@@ -45,20 +45,18 @@ def server_names(run: Run) -> list[str]:
 
 
 def settings(name: str, maxmemory: int) -> dict[str, str]:
-    """The chart's cache preset and the manual's directives for a cache, or Valkey's equivalents."""
+    """`profile cache` and the chart's cache preset, or Valkey's equivalents."""
     preset = (ROOT / "packaging/helm/presets/cache.yaml").read_text()
     pairs = []
     for text in (preset, (ROOT / "packaging/helm/values.yaml").read_text()):
         block = re.findall(r"(?ms)^config:\n(.*?)(?=^\S|\Z)", text)[0]
         pairs += re.findall(r"(?m)^  ([\w-]+): (.*)", block)
-    manual = (ROOT / "docs/operating/autopilot.md").read_text()
-    pairs += re.findall(r"(?m)^([\w-]+) (.*)", manual.split("## A cache\n")[1].split("```")[1])
     found = {setting: value.strip('"') for setting, value in pairs}
     backlog_percent = int(re.findall(r"backlogPercent: (\d+)", preset)[0])
     found["maxmemory"] = str(maxmemory)
     found["repl-backlog-size"] = str(maxmemory * backlog_percent // 100)
     if is_redpoll(name):
-        return found
+        return found | {"profile": "cache"}
     own = {"maxmemory-policy": "allkeys-lru", "repl-diskless-load": "flush-before-load"}
     return {it: found[it] for it in COMMON_SETTINGS} | own
 

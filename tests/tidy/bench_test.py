@@ -56,14 +56,15 @@ class Aliases(unittest.TestCase):
 
 
 class RecommendedCache(unittest.TestCase):
-    def test_settings_come_from_the_chart_and_the_manual(self) -> None:
+    def test_settings_come_from_the_chart_and_the_profile(self) -> None:
         ours = recipe.settings("redpoll", 1000)
         self.assertEqual(ours["maxmemory-policy"], "allkeys-adaptive")
         self.assertEqual(ours["save"], "")
-        self.assertLessEqual({"repl-diskless-load", "gateway-outage-timeout"}, set(ours))
+        self.assertEqual(ours["profile"], "cache")
+        self.assertIn("repl-diskless-load", ours)
         theirs = recipe.settings("Valkey 9", 1000)
         self.assertEqual(theirs["cluster-node-timeout"], ours["cluster-node-timeout"])
-        self.assertNotIn("gateway-outage-timeout", theirs)
+        self.assertNotIn("profile", theirs)
 
     def test_each_shard_has_a_tag(self) -> None:
         shards = [failover.slot_of(it[1:-1]) * recipe.SHARDS // 16384 for it in recipe.TAGS]
