@@ -78,6 +78,9 @@ fn describe(rule: Rule) -> String {
         Rule::Max => "maximum".into(),
         Rule::Min => "minimum".into(),
         Rule::Mean(weights) => format!("mean, weighted by `{}`", weights.join("` + `")),
+        Rule::Estimate { compared, .. } => {
+            format!("like `{compared}`, but `unknown` until each primary in that mean has a value")
+        }
         Rule::Worst(good) => format!("`{good}` only if all are"),
         Rule::OnePrimary => "one primary".into(),
         Rule::Home => "own node".into(),

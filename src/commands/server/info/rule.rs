@@ -12,6 +12,12 @@ pub(super) enum Rule {
     /// The mean, weighted by the sum of these fields of the same section or line. A ratio that is
     /// weighted by its denominator becomes the ratio of the sums.
     Mean(&'static [&'static str]),
+    /// Like [`Rule::Mean`], but `unknown` unless it covers each primary that has a value of the
+    /// field `compared`. A difference between the two would otherwise have no meaning.
+    Estimate {
+        compared: &'static str,
+        weights: &'static [&'static str],
+    },
     /// This text if every primary reports it, and otherwise the first other text.
     Worst(&'static str),
     /// The sum of this field, as a size like `1.50M`.

@@ -8,7 +8,8 @@ use super::rule::Rule;
 use crate::keyspace::HitRatios;
 use crate::state::metrics::handshakes::HANDSHAKES;
 
-const BY_READS: Rule = Rule::Mean(&["keyspace_hits", "keyspace_misses"]);
+const READS: &[&str] = &["keyspace_hits", "keyspace_misses"];
+const ESTIMATE: Rule = Rule::Estimate { compared: "hit_ratio", weights: READS };
 
 pub(super) const FIELDS: &[Field] = &[
     counter("total_connections_received", "Connections that clients have opened.", |it| {
@@ -91,25 +92,25 @@ pub(super) const FIELDS: &[Field] = &[
          the node has sampled enough reads.",
         |it| hit_ratio(it, |ratios| ratios.measured),
     )
-    .on_gateway(BY_READS),
+    .on_gateway(Rule::Mean(READS)),
     gauge(
         "hit_ratio_at_half_memory",
         "The estimate of `hit_ratio` with half of `maxmemory`, or `unknown`.",
         |it| hit_ratio(it, |ratios| Some(ratios.estimated?[0])),
     )
-    .on_gateway(BY_READS),
+    .on_gateway(ESTIMATE),
     gauge(
         "hit_ratio_at_2x_memory",
         "The estimate of `hit_ratio` with twice `maxmemory`, or `unknown`.",
         |it| hit_ratio(it, |ratios| Some(ratios.estimated?[1])),
     )
-    .on_gateway(BY_READS),
+    .on_gateway(ESTIMATE),
     gauge(
         "hit_ratio_at_4x_memory",
         "The estimate of `hit_ratio` with four times `maxmemory`, or `unknown`.",
         |it| hit_ratio(it, |ratios| Some(ratios.estimated?[2])),
     )
-    .on_gateway(BY_READS),
+    .on_gateway(ESTIMATE),
     gauge("pubsub_channels", "Channels with a subscriber.", |it| {
         it.server.pubsub.channel_counts().0.into()
     })

@@ -34,6 +34,12 @@ impl<'a> Parsed<'a> {
                 pairs.extend(line.split_once(':'));
             }
         }
+        // The gateway's role is `master`, so a replica's Replication section would contradict it.
+        for (_, pairs) in &mut sections {
+            if value(pairs, "role") == Some("slave") {
+                pairs.clear();
+            }
+        }
         Parsed(sections)
     }
 
@@ -155,6 +161,13 @@ impl Answers<'_> {
             Rule::Max => shown(numbers.max()),
             Rule::Min => shown(numbers.min()),
             Rule::Mean(weights) => shown(self.mean(name, weights)),
+            Rule::Estimate { compared, weights } => {
+                let knows = |pairs, name| value(pairs, name).and_then(Number::parse).is_some();
+                match self.nodes.iter().all(|it| knows(it, name) || !knows(it, compared)) {
+                    true => self.apply(Rule::Mean(weights), name),
+                    false => Some("unknown".to_owned()),
+                }
+            }
             Rule::Worst(good) => self.values(name).min_by_key(|it| *it == good).map(str::to_owned),
             Rule::Human(bytes) => self.apply(Rule::Sum, bytes),
             Rule::OnePrimary => value(self.nodes.first()?, name).map(str::to_owned),

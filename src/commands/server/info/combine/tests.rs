@@ -62,6 +62,25 @@ fn hit_ratio_is_weighted_by_the_reads_of_the_shards_that_know_it() {
 }
 
 #[test]
+fn estimate_is_unknown_unless_it_covers_the_shards_of_the_hit_ratio() {
+    let estimate = |other: &str| {
+        let known = "keyspace_hits:10 hit_ratio:0.9000 hit_ratio_at_2x_memory:0.9000";
+        let reply = combined("Stats", &[known, other], 2, "");
+        reply
+            .split(' ')
+            .find_map(|it| it.strip_prefix("hit_ratio_at_2x_memory:"))
+            .unwrap()
+            .to_owned()
+    };
+    let others = [
+        "keyspace_hits:10 hit_ratio:0.1000 hit_ratio_at_2x_memory:unknown",
+        "keyspace_hits:10 hit_ratio:0.1000 hit_ratio_at_2x_memory:0.3000",
+        "keyspace_hits:0 hit_ratio:unknown hit_ratio_at_2x_memory:unknown",
+    ];
+    assert_eq!(others.map(estimate), ["unknown", "0.6000", "0.9000"]);
+}
+
+#[test]
 fn family_has_the_lines_of_every_primary() {
     let primaries = ["db10:keys=1", "db2:keys=2 db10:keys=3"];
     assert_eq!(combined("Keyspace", &primaries, 3, ""), "db2:keys=2 db10:keys=4");
@@ -88,9 +107,12 @@ fn counters_that_only_some_releases_have_are_left_out() {
 }
 
 #[test]
-fn replica_that_stands_in_looks_like_a_primary_and_names_no_node() {
-    let home = "role:slave master_host:h master_port:1 slave0:ip=h,port=2";
-    assert_eq!(combined("Replication", &[], 1, home), "role:master");
+fn replication_section_has_no_field_of_a_replica_and_names_no_node() {
+    let replica = "role:slave master_host:h master_link_status:down connected_slaves:0";
+    assert_eq!(combined("Replication", &[], 1, replica), "role:master");
+    assert_eq!(combined("Replication", &[replica], 1, ""), "role:master");
+    let primary = "role:master connected_slaves:1 slave0:ip=h,port=2";
+    assert_eq!(combined("Replication", &[primary], 1, replica), "role:master connected_slaves:1");
 }
 
 #[test]
@@ -112,6 +134,7 @@ fn rules_use_only_the_fields_and_nodes_of_their_section() {
                 Rule::OnePrimary => section.scope != Scope::Home,
                 _ if section.scope != Scope::AllPrimaries => false,
                 Rule::Mean(weights) => weights.iter().all(has),
+                Rule::Estimate { compared, weights } => has(&compared) && weights.iter().all(has),
                 Rule::Human(bytes) => has(&bytes),
                 Rule::Sum => !["_ratio", "_perc", "_max"].iter().any(|it| field.name.ends_with(it)),
                 _ => true,
