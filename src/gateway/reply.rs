@@ -28,6 +28,11 @@ pub(super) enum Reply {
         asked: usize,
     },
     Answers(Box<Answers>),
+    /// For CLIENT KILL: the sum of the counts of all nodes.
+    Kills {
+        /// The number of nodes that were asked.
+        nodes: usize,
+    },
     /// The home session's tracking state, with this client ID as the target of its redirect.
     Redirect(i64),
     /// For WAIT and WAITAOF: the minimum of the nodes' counts.
@@ -99,6 +104,7 @@ impl Reply {
             Reply::Transaction(elements) => write_transaction(elements, frames, out),
             Reply::Info { asked } => info::write(frames, *asked, out),
             Reply::Answers(answers) => answers.write(frames, out),
+            Reply::Kills { nodes } => merge::kills(frames, *nodes, out),
             Reply::Redirect(id) => tracking::write_state(&frames[0], *id, out),
             Reply::Wait { closed_acks: None } => merge::merge(Merge::Min, frames, out),
             Reply::Wait { closed_acks: Some(acks) } => merge::at_most(*acks, frames, out),

@@ -365,7 +365,7 @@ impl Round {
         let Request { reply, parts, pushes, .. } = &self.requests[request];
         let is_relayed = parts.len() == 1 && matches!(reply, Reply::Relayed);
         if matches!(target, Target::Optional(_))
-            && !matches!(reply, Reply::Info { .. } | Reply::Answers(_))
+            && !matches!(reply, Reply::Info { .. } | Reply::Answers(_) | Reply::Kills { .. })
         {
             self.note_change(frame);
             self.set(index, State::Skipped);

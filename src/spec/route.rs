@@ -22,7 +22,7 @@ pub enum Route {
     /// another node.
     Any,
     /// Like [`Route::First`] if it names a client ID, which belongs to one node. Otherwise like
-    /// [`Route::Any`].
+    /// [`Route::Any`], except that CLIENT KILL with filters runs on all nodes.
     Clients,
     /// Like [`Route::Any`]. The gateway remembers the reply, for CLIENT TRACKING REDIRECT.
     ClientId,

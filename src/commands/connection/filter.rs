@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use super::describe::letters;
 use crate::base::Millis;
 use crate::base::number::parse_i64;
+use crate::commands::gateway::kill::LINK;
 use crate::commands::{Args, Ctx};
 use crate::spec::{CmdError, CmdResult};
 use crate::state::{ClientFlags, ClientShared};
@@ -58,6 +59,7 @@ enum Test<'a> {
     Peer(&'a [u8]),
     Local(&'a [u8]),
     Ip(&'a [u8]),
+    GatewayLink,
     User(&'a [u8]),
     Name(&'a [u8]),
     LibName(&'a [u8]),
@@ -81,6 +83,7 @@ impl Test<'_> {
             Test::Ip(ip) => client.address().rsplit_once(':').is_some_and(|(host, _)| {
                 [host, host.trim_matches(['[', ']'])].iter().any(|it| it.as_bytes() == *ip)
             }),
+            Test::GatewayLink => client.is_gateway_link(),
             Test::User(name) => *name == client.details.lock().user,
             // An empty name is one that was never set, and matches nothing.
             Test::Name([]) | Test::LibName([]) | Test::LibVersion([]) => false,
@@ -170,6 +173,7 @@ fn read_test<'a>(cx: &Ctx<'_>, name: &[u8], value: &'a [u8]) -> CmdResult<Test<'
         b"TYPE" => Test::Class(Class::named(value)?),
         b"ADDR" => Test::Peer(value),
         b"LADDR" => Test::Local(value),
+        b"IP" if value == LINK => Test::GatewayLink,
         b"IP" => Test::Ip(value),
         b"NAME" => Test::Name(value),
         b"LIB-NAME" => Test::LibName(value),

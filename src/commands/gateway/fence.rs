@@ -78,6 +78,7 @@ fn obstacle(cx: &Ctx<'_>, asked: AdmissionRequest<'_>, has_keys: bool) -> Option
         _ if needs_no_data && is_stand_in => None,
         // Every node keeps the scripts of its gateway's clients.
         _ if super::is_script_flush(asked.command) => None,
+        Route::Clients if super::kill::is_sent_to_all_nodes(*asked.request) => None,
         _ if cx.conditions.contains(Condition::REPLICA) => Some(NOT_PRIMARY),
         Route::Wait => None,
         _ if !view.has_slots() => Some(NOT_PRIMARY),

@@ -3,6 +3,7 @@
 
 pub mod fence;
 pub mod ids;
+pub mod kill;
 pub mod peer;
 pub mod scan;
 pub(super) mod topology;

@@ -3,6 +3,7 @@
 //! Whether a request is allowed depends on `cluster-single-shard`, and never on the layout.
 
 mod keys;
+mod kill;
 mod scripts;
 mod subscriptions;
 mod tracking;
@@ -24,6 +25,7 @@ use crate::base::{Millis, NodeId, Slot};
 use crate::commands::admission::{self, Latest};
 use crate::commands::gateway::fence::USES_DATA;
 use crate::commands::gateway::ids::FOREIGN;
+use crate::commands::gateway::kill::is_for_all_nodes;
 use crate::commands::gateway::{not_offered, scan::Cursor};
 use crate::commands::scan::read_cursor;
 use crate::commands::server::slowlog;
@@ -198,6 +200,9 @@ impl<'p> Planner<'p, '_> {
             }
             Route::ChannelOwners(merge) => self.ask_channel_owners(call, merge),
             Route::Answering(merge) => self.ask_primaries(call, merge),
+            Route::Clients if is_for_all_nodes(call.command, call.request) => {
+                self.kill_on_all_nodes(call)
+            }
             Route::First
             | Route::Any
             | Route::Clients
