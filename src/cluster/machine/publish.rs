@@ -161,6 +161,12 @@ impl Machine {
         self.manual.is_running()
     }
 
+    /// On a primary: the replica whose manual failover is in progress.
+    #[must_use]
+    pub fn successor(&self) -> Option<NodeId> {
+        self.cx.successor()
+    }
+
     /// Whether this node is a replica whose data has come from a primary of its shard.
     #[must_use]
     pub fn has_synced(&self) -> bool {

@@ -26,6 +26,7 @@ pub const COMMANDS: &[&Command] = &[
     &peer::ACKS,
     &peer::TRUNK,
     &peer::REVOKE,
+    &super::server::info::shard::COUNTERS,
     &autopilot::STATUS,
     &autopilot::IF,
     &autopilot::SHARED,

@@ -3,9 +3,10 @@
 use crate::commands::{Args, Command, Ctx, Registered, Reply, help};
 use crate::resp::Encoder;
 use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group, Merge, Plan, Route};
-use crate::state::Stats;
 use crate::state::metrics::histogram::{BUCKETS, bucket_limit};
 use crate::state::metrics::latency::Spikes;
+use crate::state::metrics::shard::{Rows, padded};
+use crate::state::{ClientFlags, Stats};
 
 pub const LATENCY: Command = Command::new(
     CommandSpec {
@@ -263,17 +264,32 @@ fn latency_histogram(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> 
             named.extend(command.subcommands.iter().filter_map(|&sub| table.by_index(sub)));
         }
     }
-    let counted = named.into_iter().filter_map(|command| {
-        let counts = counts_of(&cx.server.stats, command.index);
-        (counts.iter().any(|&count| count > 0)).then_some((command, counts))
-    });
+    let stats = &cx.server.stats;
+    let own = || latency_rows(stats, table.all());
+    let rows = match cx.client.flags.contains(ClientFlags::GATEWAY) {
+        true => stats.shard.read(|it| &it.latencies, own),
+        false => own(),
+    };
+    let counted = named.iter().filter_map(|command| rows.get_key_value(command.spec.name));
     let counted: Vec<_> = counted.collect();
     cx.out.map(counted.len());
-    for (command, counts) in &counted {
-        cx.out.bulk(command.spec.name.as_bytes());
-        write_histogram(cx.out, counts);
+    for (name, row) in counted {
+        cx.out.bulk(name.as_bytes());
+        write_histogram(cx.out, &padded(row));
     }
     Ok(Reply::Written)
+}
+
+/// The histograms of those of the `commands` that have a latency.
+pub(super) fn latency_rows(stats: &Stats, commands: &[Registered]) -> Rows {
+    let is_timed =
+        |it: &&Registered| stats.workers().iter().any(|worker| worker.has_latencies(it.index));
+    let rows = commands.iter().filter(is_timed).filter_map(|command| {
+        let counts = counts_of(stats, command.index);
+        let is_used = counts.iter().any(|&count| count > 0);
+        is_used.then(|| (command.spec.name.to_owned(), counts.to_vec()))
+    });
+    rows.collect()
 }
 
 /// A command's latencies over all workers.
@@ -289,16 +305,16 @@ pub(super) fn counts_of(stats: &Stats, index: usize) -> [u64; BUCKETS] {
 
 /// Writes the cumulative counts at each power of two of microseconds where the count increases.
 fn write_histogram(out: &mut Encoder, counts: &[u64; BUCKETS]) {
-    let total: u64 = counts.iter().sum();
     let mut points: Vec<(u64, u64)> = Vec::new();
-    let mut seen = 0;
+    let mut seen = 0_u64;
     let mut limit = 1;
     for (bucket, &count) in counts.iter().enumerate().filter(|&(_, &count)| count > 0) {
         let micros = bucket_limit(bucket).div_ceil(1000);
         while limit < micros {
             limit *= 2;
         }
-        seen += count;
+        // A shard's counts can come from another node.
+        seen = seen.saturating_add(count);
         match points.last_mut() {
             Some((last, cumulated)) if *last == limit => *cumulated = seen,
             _ => points.push((limit, seen)),
@@ -306,7 +322,7 @@ fn write_histogram(out: &mut Encoder, counts: &[u64; BUCKETS]) {
     }
     out.map(2);
     out.bulk(b"calls");
-    out.int(total as i64);
+    out.int(seen as i64);
     out.bulk(b"histogram_usec");
     out.map(points.len());
     for (limit, cumulated) in points {

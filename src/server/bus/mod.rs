@@ -9,6 +9,7 @@ mod member;
 mod migration;
 mod nodes_conf_writer;
 mod nodes_file;
+mod pause;
 mod perform;
 mod protection;
 mod reserved_tail;
@@ -23,6 +24,7 @@ use std::time::Duration;
 
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tokio::sync::oneshot;
+use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
 use self::admin::Answer;
@@ -103,6 +105,8 @@ pub(super) struct Bus {
     for_member: VecDeque<shard::Input>,
     /// The replication link's pending [`Event::ConfirmPrimary`].
     confirmation: Option<oneshot::Sender<()>>,
+    /// The task that reports the latest pause of writes.
+    pause_report: Option<AbortHandle>,
     view: Arc<ClusterView>,
     reported: Millis,
     /// The machine knows that the dataset is loaded.
@@ -155,6 +159,7 @@ impl Bus {
             cut: Vec::new(),
             for_member: VecDeque::new(),
             confirmation: None,
+            pause_report: None,
             reported: now,
             reported_loaded: false,
             message_len_max: settings.proto_max_bulk_len as usize,

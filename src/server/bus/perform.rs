@@ -113,12 +113,8 @@ impl Bus {
                     self.order(Order::Promote { is_failover, done: Some(done), waiting: None });
                     tokio::task::spawn_local(report_promoted(leads, self.sender.clone()));
                 }
-                Action::PauseWrites { .. } => {
-                    let (done, paused) = oneshot::channel();
-                    self.order(Order::PauseWrites { done });
-                    tokio::task::spawn_local(report_paused(paused, self.sender.clone()));
-                }
-                Action::ResumeWrites => self.order(Order::ResumeWrites),
+                Action::PauseWrites { .. } => self.pause_writes(),
+                Action::ResumeWrites => self.resume_writes(),
                 Action::Member(input) => self.for_member.push_back(input),
                 Action::Migration(order) => self.perform_migration(order),
             }
@@ -211,14 +207,6 @@ fn is_routine(action: &Action) -> bool {
         action,
         Action::Send { .. } | Action::Deliver { .. } | Action::Connect { .. } | Action::Member(_)
     )
-}
-
-/// Waits until writes are paused, and sends [`Input::WritesPaused`].
-async fn report_paused(paused: oneshot::Receiver<u64>, events: Sender<Event>) {
-    if let Ok(offset) = paused.await {
-        // The send fails only if the process is shutting down.
-        drop(events.send(Event::Input(Input::WritesPaused { offset })).await);
-    }
 }
 
 /// Waits until replication has switched to the primary role, and sends [`Event::Promoted`].

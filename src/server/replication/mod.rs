@@ -35,6 +35,7 @@ pub(super) use self::thread::ReplicationThread;
 use super::ticks::Ticks;
 use crate::cluster::OldData;
 use crate::state::control::{FailoverRequest, ReplyHandle};
+use crate::state::metrics::shard::Counts;
 
 /// An order to the replication thread.
 #[derive(Debug)]
@@ -65,9 +66,9 @@ pub(super) enum Order {
     ChangeReplId {
         waiting: Option<ReplyHandle>,
     },
-    /// Pause writes and report the final replication offset.
+    /// Pause writes and report the final replication offset and the shard's counters.
     PauseWrites {
-        done: oneshot::Sender<u64>,
+        done: oneshot::Sender<(u64, Counts)>,
     },
     ResumeWrites,
     /// `min-replicas-to-ack` was changed.

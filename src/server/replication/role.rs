@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering;
 
 use super::requests::primary_address;
 use crate::base::{Millis, ReplId};
+use crate::commands::server::info::shard::own_counts;
 use crate::engine::unix_millis;
 use crate::keyspace::KeyspaceGuard;
 use crate::replication::role::{Action, Input};
@@ -94,6 +95,7 @@ pub(super) fn promote(server: &Server, name: ReplId, client: Option<&str>, is_fa
         if let Some(from) = primary_address(server).filter(|_| is_failover) {
             server.replication.promotions.record(Promotion { at: unix_millis(), from });
         }
+        server.stats.shard.take_over(|| own_counts(server, unix_millis()));
         if server.aof.has_dropped_data.swap(false, Ordering::AcqRel) {
             // This starts a new AOF, so that a restart does not load the dropped keys.
             server.log.restart(end);
@@ -117,6 +119,10 @@ pub(super) fn promote(server: &Server, name: ReplId, client: Option<&str>, is_fa
 
 /// Resumes paused writes.
 pub(super) fn release_writes(server: &Server) {
+    // A former primary keeps holding the counters, for gateways that have yet to learn its role.
+    if !server.replication.is_replica() {
+        server.stats.shard.release();
+    }
     server.end_manual_failover();
     server.clients.all().iter().for_each(|client| client.post(Mail::Wake));
 }

@@ -18,6 +18,7 @@ use super::role::{
 use super::{OnlineReplicas, Order, Replicator};
 use crate::base::{Millis, ReplId};
 use crate::cluster::{ExpectedPrimary, OldData};
+use crate::commands::server::info::shard::own_counts;
 use crate::engine::unix_millis;
 use crate::replication::failover::{CoordinatedFailover, Next};
 use crate::replication::role::Input;
@@ -299,9 +300,12 @@ fn perform_in_place(server: &Server, order: Order) -> Option<Order> {
         Order::PauseWrites { done } => {
             server.conditions.set(Condition::MANUAL_FAILOVER, true);
             // The exclusive lock waits for the writes that began before the pause.
-            let _alone = lock_exclusively(server);
+            let alone = lock_exclusively(server);
             server.append_last_barrier();
-            if done.send(server.log.end()).is_err() {
+            let end = server.log.end();
+            drop(alone);
+            let counts = server.stats.shard.hold(|| own_counts(server, unix_millis()));
+            if done.send((end, counts)).is_err() {
                 tracing::debug!("the requester of the write pause no longer waits");
             }
         }

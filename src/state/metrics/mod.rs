@@ -11,6 +11,7 @@ pub mod latency;
 pub mod memory;
 pub mod requests;
 pub mod running;
+pub mod shard;
 pub mod slot_use;
 pub mod slowlog;
 pub mod stats;

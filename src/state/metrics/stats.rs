@@ -148,6 +148,7 @@ pub struct Stats {
     /// much memory.
     pub shared_by_slot: BySlot,
     pub gateway: super::gateway::GatewayStats,
+    pub shard: super::shard::ShardCounters,
     pub budget: super::budget::BudgetStats,
     pub connections_received: AtomicU64,
     pub connections_rejected: AtomicU64,

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 pub(super) use super::lines::Lines;
 use super::reading::Reading;
 use super::rule::Rule;
+use super::{Section, shard};
 use crate::state::metrics::stats::Counter;
 use crate::state::{Server, WorkerStats};
 
@@ -137,21 +138,30 @@ impl Field {
         }
     }
 
-    /// Writes the field's lines, if it currently has a value.
-    pub(super) fn write(&self, lines: &mut Lines, reading: &Reading<'_>) {
+    /// The node's own value. A family has none.
+    pub(super) fn read(&self, reading: &Reading<'_>) -> Value {
         match self.source {
-            Source::Counter(place) => {
-                lines.field(self.name, &place(reading.server).load(Ordering::Relaxed).into());
-            }
-            Source::Workers(place) => {
-                lines.field(self.name, &reading.server.stats.sum(place).into());
-            }
+            Source::Counter(place) => place(reading.server).load(Ordering::Relaxed).into(),
+            Source::Workers(place) => reading.server.stats.sum(place).into(),
             Source::Counted { read, .. } | Source::Gauge(read) | Source::Text(read) => {
-                lines.field(self.name, &read(reading));
+                read(reading)
             }
+            Source::Bytes(read) => read(reading).into(),
+            Source::Always(value) => value.into(),
+            Source::Each(_) => Value::Missing,
+        }
+    }
+
+    /// Writes the field's lines, if it currently has a value.
+    pub(super) fn write(&self, section: &Section, lines: &mut Lines, reading: &Reading<'_>) {
+        match self.source {
             Source::Bytes(read) => lines.size(self.name, read(reading)),
             Source::Always(value) => lines.constant(self.name, value),
             Source::Each(write) => write(lines, reading),
+            _ if reading.is_for_gateway && shard::is_handed_over(section, self) => {
+                lines.field(self.name, &shard::value(self, reading));
+            }
+            _ => lines.field(self.name, &self.read(reading)),
         }
     }
 

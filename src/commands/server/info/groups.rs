@@ -7,6 +7,7 @@ use super::reading::Reading;
 use super::rule::Rule;
 use crate::commands::Registered;
 use crate::state::metrics::histogram::percentile;
+use crate::state::metrics::shard::{Rows, padded};
 use crate::state::metrics::stats::Counter;
 use crate::state::{CommandStats, WorkerStats};
 
@@ -85,8 +86,18 @@ pub(super) fn command_totals(reading: &Reading<'_>) -> Vec<CommandTotals> {
     totals.filter(|it| it.calls + it.rejected + it.failed > 0).collect()
 }
 
+pub(super) fn command_rows(reading: &Reading<'_>) -> Rows {
+    let row = |it: CommandTotals| {
+        (it.command.spec.name.to_owned(), vec![it.calls, it.nanos, it.rejected, it.failed])
+    };
+    command_totals(reading).into_iter().map(row).collect()
+}
+
 fn commands(lines: &mut Lines, reading: &Reading<'_>) {
-    for CommandTotals { command, calls, nanos, rejected, failed } in command_totals(reading) {
+    let rows = reading.rows(|it| &it.commands, command_rows);
+    for command in reading.table.all() {
+        let Some(row) = rows.get(command.spec.name) else { continue };
+        let [calls, nanos, rejected, failed] = padded(row);
         let micros = nanos / 1000;
         let mean = nanos as f64 / 1000.0 / calls.max(1) as f64;
         lines.put(
@@ -99,8 +110,13 @@ fn commands(lines: &mut Lines, reading: &Reading<'_>) {
     }
 }
 
+pub(super) fn error_rows(reading: &Reading<'_>) -> Rows {
+    reading.server.stats.errors().into_iter().map(|(code, count)| (code, vec![count])).collect()
+}
+
 fn errors(lines: &mut Lines, reading: &Reading<'_>) {
-    for (code, count) in reading.server.stats.errors() {
+    for (code, row) in reading.rows(|it| &it.errors, error_rows) {
+        let [count] = padded(&row);
         lines.put(&format!("errorstat_{code}"), format_args!("count={count}"));
     }
 }

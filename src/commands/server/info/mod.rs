@@ -21,6 +21,7 @@ mod refusals;
 mod replication;
 mod rule;
 mod server;
+pub mod shard;
 mod stats;
 #[cfg(test)]
 mod tests;
@@ -129,7 +130,7 @@ fn render<'a>(
     for (section, wanted) in SECTIONS.iter().zip(wanted) {
         if wanted && is_offered(section.title) {
             lines.head(section.title);
-            section.fields.iter().for_each(|field| field.write(&mut lines, &reading));
+            section.fields.iter().for_each(|field| field.write(section, &mut lines, &reading));
         }
     }
     lines.into_bytes()
@@ -176,6 +177,7 @@ fn choose(wanted: &mut [bool], arg: &[u8]) {
 /// Implements CONFIG RESETSTAT. A counter that its worker is updating concurrently may miss the
 /// reset.
 pub(super) fn reset(server: &Server) {
+    server.stats.shard.reset();
     SECTIONS.iter().flat_map(|section| section.fields).for_each(|field| field.clear(server));
     server.stats.reset_breakdowns();
     server.keyspace.adaptive().reset_hit_ratios();

@@ -5,6 +5,7 @@ use std::cell::OnceCell;
 use super::clients::Clients;
 use super::persistence::{Rewriting, Saving};
 use super::replication::ReplicationStatus;
+use super::shard::field_rows;
 use crate::base::Millis;
 use crate::cluster::ClusterView;
 use crate::commands::server::memory_parts::MemoryParts;
@@ -12,6 +13,7 @@ use crate::commands::{Ctx, Table};
 use crate::config::Settings;
 use crate::keyspace::HitRatios;
 use crate::state::metrics::memory::Resources;
+use crate::state::metrics::shard::{Counts, Rows};
 use crate::state::{ClientFlags, Server};
 
 /// The inputs of one INFO call. State that several fields share is sampled once, on first use, so
@@ -34,6 +36,7 @@ pub(super) struct Reading<'a> {
     saving: OnceCell<Saving>,
     rewriting: OnceCell<Rewriting>,
     replication: OnceCell<ReplicationStatus>,
+    shard_fields: OnceCell<Rows>,
 }
 
 impl<'a> Reading<'a> {
@@ -67,6 +70,7 @@ impl<'a> Reading<'a> {
             saving: OnceCell::new(),
             rewriting: OnceCell::new(),
             replication: OnceCell::new(),
+            shard_fields: OnceCell::new(),
         }
     }
 
@@ -97,5 +101,17 @@ impl<'a> Reading<'a> {
 
     pub(super) fn replication(&self) -> &ReplicationStatus {
         self.replication.get_or_init(|| ReplicationStatus::read(self))
+    }
+
+    /// A part of the counters: the shard's for a gateway, and otherwise the node's `own`.
+    pub(super) fn rows(&self, part: fn(&Counts) -> &Rows, own: fn(&Reading<'_>) -> Rows) -> Rows {
+        match self.is_for_gateway {
+            true => self.server.stats.shard.read(part, || own(self)),
+            false => own(self),
+        }
+    }
+
+    pub(super) fn shard_fields(&self) -> &Rows {
+        self.shard_fields.get_or_init(|| self.rows(|it| &it.fields, field_rows))
     }
 }

@@ -1,12 +1,11 @@
 //! The metrics that are derived from the declarations of INFO fields.
 
 use std::sync::LazyLock;
-use std::sync::atomic::Ordering;
 
 use super::exposition::{Exposition, Number};
 use super::names::{Metric, metric_of};
 use super::replication::Primary;
-use crate::commands::server::info::field::{Field, Source, Value};
+use crate::commands::server::info::field::{Field, Value};
 use crate::commands::server::info::reading::Reading;
 use crate::commands::server::info::{SECTIONS, SENTINEL_SECTIONS};
 
@@ -54,15 +53,7 @@ pub(super) fn write(out: &mut Exposition, reading: &Reading<'_>, primary: Option
 
 /// The field's current value, unless it has none or is not numeric.
 fn read(field: &Field, reading: &Reading<'_>) -> Option<Number> {
-    let value: Value = match field.source {
-        Source::Counter(place) => place(reading.server).load(Ordering::Relaxed).into(),
-        Source::Workers(place) => reading.server.stats.sum(place).into(),
-        Source::Counted { read, .. } | Source::Gauge(read) | Source::Text(read) => read(reading),
-        Source::Bytes(read) => read(reading).into(),
-        Source::Always(text) => return parse(text),
-        Source::Each(_) => return None,
-    };
-    match value {
+    match field.read(reading) {
         Value::Missing | Value::Human(_) => None,
         Value::Count(number) => Some(number.into()),
         Value::Signed(number) => Some(number.into()),
