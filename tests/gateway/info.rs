@@ -1,7 +1,18 @@
 //! INFO on the gateway, which combines the fields of the primaries.
 
+use std::net::TcpListener;
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use support::gateway::{self, client};
-use support::{Client, eventually, formation, set_node_timeout, shards};
+use support::{
+    Client, StopOnDrop, TestServer, eventually, formation, set_node_timeout, shards, tls,
+};
+
+use super::{fail_over, number, on_all};
+
+const PLAIN: &[&str] = &["--min-replicas-to-ack", "0", "--cluster-shard-failover", "no"];
+/// The counters get a tenth of this timeout, which no stall may use up.
+const LONG_FAILOVER: &[&str] = &["--cluster-manual-failover-timeout", "3600000"];
 
 fn field<'a>(info: &'a str, name: &str) -> Option<&'a str> {
     info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
@@ -25,13 +36,141 @@ fn calls(info: &str, command: &str) -> u64 {
     line.split(['=', ',']).nth(1).and_then(|it| it.parse().ok()).expect("a number")
 }
 
-#[test]
-fn every_gateway_reports_the_commands_and_errors_of_all_shards() {
-    let mut nodes = gateway::primaries(&[]).nodes;
-    let plain = ["--min-replicas-to-ack", "0", "--cluster-shard-failover", "no"];
-    nodes.push(gateway::node(&shards::directives(&plain)));
+/// Three primaries, and a replica of the last, which has the key `a`.
+pub fn primaries_and_replica(more: &[&str]) -> Vec<TestServer> {
+    let mut nodes = gateway::primaries(more).nodes;
+    nodes.push(gateway::node(&shards::directives(&[PLAIN, more].concat())));
     formation::add_replica(&nodes[3], &nodes[2]);
     formation::wait_for_full_sync(&nodes[3], &nodes[2]);
+    formation::wait_until_replicas_known(1, &nodes);
+    nodes
+}
+
+/// Runs SET, a GET that hits, and an LPOP that fails, on each shard.
+fn count_once_on_each_shard(node: &TestServer) {
+    for key in ["a", "b", "c"] {
+        client(node)
+            .check(&format!("SET {key} v => +OK\nGET {key} => v\nLPOP {key} => -WRONGTYPE"));
+    }
+}
+
+/// Checks that each gateway reports `count` of each of those commands.
+#[track_caller]
+fn check_sums(nodes: &[TestServer], count: u64) {
+    for node in nodes {
+        let mut client = client(node);
+        let mut info = String::new();
+        eventually("the counters are complete", || {
+            info = client.run("INFO everything").text();
+            field(&info, "keyspace_hits").is_some()
+        });
+        assert_eq!(field(&info, "keyspace_hits"), Some(&*count.to_string()));
+        assert_eq!(["set", "lpop"].map(|command| calls(&info, command)), [count; 2]);
+        assert_eq!(field(&info, "errorstat_WRONGTYPE"), Some(&*format!("count={count}")));
+        let mut histogram = String::new();
+        eventually("the histogram is complete", || {
+            histogram = client.run("LATENCY HISTOGRAM lpop").to_string();
+            histogram.contains("calls")
+        });
+        assert!(histogram.contains(&format!("\"calls\", (integer) {count},")), "{histogram}");
+    }
+}
+
+/// Reads from the shard of the key `a`, and checks after each read that no counter has fallen.
+fn scrape_until(stop: &AtomicBool, mut client: Client) {
+    const NAMES: [&str; 4] = [
+        "keyspace_misses",
+        "total_commands_processed",
+        "used_cpu_user",
+        "used_cpu_sys_main_thread",
+    ];
+    let mut latest = [0.0; NAMES.len()];
+    while !stop.load(Ordering::Relaxed) {
+        client.check("GET {a}missing => null");
+        let info = client.run("INFO stats cpu").text();
+        for (name, latest) in NAMES.iter().zip(&mut latest) {
+            let Some(value) = field(&info, name) else { continue };
+            let value: f64 = value.parse().expect("a number");
+            assert!(value >= *latest, "{name} fell from {latest} to {value}");
+            *latest = value;
+        }
+    }
+}
+
+#[test]
+fn rolling_update_neither_lowers_nor_raises_the_sums() {
+    let more = [LONG_FAILOVER, &["--shutdown-on-sigterm", "failover"]].concat();
+    let mut nodes = primaries_and_replica(&more);
+    count_once_on_each_shard(&nodes[0]);
+    let stop = &AtomicBool::new(false);
+    let scraper = client(&nodes[0]);
+    std::thread::scope(|scope| {
+        let _stop = StopOnDrop(stop);
+        scope.spawn(move || scrape_until(stop, scraper));
+        for (old, new, count) in [(2, 3, 3), (3, 2, 6)] {
+            nodes[old].stop();
+            nodes[old].restart();
+            formation::wait_for_full_sync(&nodes[old], &nodes[new]);
+            formation::wait_until_replicas_known(1, &nodes);
+            check_sums(&nodes, count);
+            count_once_on_each_shard(&nodes[1]);
+            check_sums(&nodes, count + 3);
+            assert_eq!(number(&nodes[new], "keyspace_hits"), 1, "the own port shows the node");
+        }
+    });
+    on_all(&nodes, "CONFIG RESETSTAT");
+    count_once_on_each_shard(&nodes[1]);
+    check_sums(&nodes, 3);
+}
+
+#[test]
+fn shard_that_elects_its_own_primary_keeps_its_counters() {
+    let nodes = gateway::shards(1, &[LONG_FAILOVER, shards::SINGLE].concat()).nodes;
+    count_once_on_each_shard(&nodes[2]);
+    fail_over(&nodes[1]);
+    count_once_on_each_shard(&nodes[2]);
+    check_sums(&nodes, 6);
+}
+
+#[test]
+fn failover_proceeds_if_the_replica_does_not_take_the_counters() {
+    let _plain = tls::disable();
+    let silent = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let port = silent.local_addr().expect("an address").port();
+    let more = [PLAIN, LONG_FAILOVER].concat();
+    let [primary, replica] = [(); 2].map(|()| gateway::node(&shards::directives(&more)));
+    primary.client().check("CLUSTER ADDSLOTSRANGE 0 16383 => +OK");
+    formation::add_replica(&replica, &primary);
+    formation::wait_for_full_sync(&replica, &primary);
+    count_once_on_each_shard(&primary);
+    primary.client().check("CONFIG SET cluster-manual-failover-timeout 10000 => +OK");
+    replica.client().check(&format!("CONFIG SET cluster-announce-port {port} => +OK"));
+    eventually("the primary knows the silent port", || {
+        primary.client().run("CLUSTER NODES").text().contains(&format!(":{port}@"))
+    });
+    replica.client().check("CLUSTER FAILOVER => +OK");
+    eventually("the replica is promoted", || shards::field(&replica, "role") == "master");
+    eventually("it serves", || !replica.client().run("GET missing").is_error());
+    count_once_on_each_shard(&replica);
+    check_sums(&[replica], 3);
+}
+
+#[test]
+fn total_of_commands_omits_those_between_nodes() {
+    let nodes = gateway::primaries(&[]).nodes;
+    on_all(&nodes, "CONFIG RESETSTAT");
+    let mut client = client(&nodes[0]);
+    client.check("MGET a b c => null");
+    let info = info_of_shards(&mut client, "3");
+    let commands = info.lines().filter_map(|it| it.strip_prefix("cmdstat_")?.split(':').next());
+    let sum: u64 = commands.map(|command| calls(&info, command)).sum();
+    assert_eq!(field(&info, "total_commands_processed"), Some(&*sum.to_string()));
+    nodes[2].client().check("INFO commandstats => cmdstat_peer|login");
+}
+
+#[test]
+fn every_gateway_reports_the_commands_and_errors_of_all_shards() {
+    let nodes = primaries_and_replica(&[]);
     for node in &nodes {
         for key in ["a", "b", "c"] {
             client(node).check(&format!("SET {key} v => +OK\nGET {key} => v"));

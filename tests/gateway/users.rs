@@ -1,8 +1,9 @@
 //! Users, permissions and the PEER commands.
 
 use support::gateway::{self, SECRET, client};
-use support::{Value, tls};
+use support::{Client, TestServer, Value, eventually, set_node_timeout, tls};
 
+use super::info::primaries_and_replica;
 use super::{on_all, send, wait_for};
 
 #[test]
@@ -51,6 +52,56 @@ fn client_list_shows_the_address_and_name_of_the_client() {
     assert_eq!(address(client(&nodes[2]).run("CLIENT LIST")), real);
     client(&nodes[2]).check(&format!("CLIENT KILL {real} => +OK"));
     assert!(worker.is_closed_after_draining());
+}
+
+#[test]
+fn client_kill_reaches_every_node_and_counts_each_client_once() {
+    let mut nodes = primaries_and_replica(&[]);
+    set_node_timeout(3_600_000, &nodes);
+    // The name of a filter is an ordinary value.
+    on_all(&nodes, "ACL SETUSER id on >password +@all ~*");
+    let log_in = |mut client: Client| {
+        client.check("AUTH id password => +OK");
+        client
+    };
+    let mut admin = client(&nodes[1]);
+    let mut bystander = client(&nodes[3]);
+    bystander.check("MGET a b c => null");
+    // On a busy machine, a node can miss the wait.
+    eventually("all nodes answer", || {
+        let mut victims: Vec<_> = nodes.iter().map(|node| log_in(client(node))).collect();
+        victims[2..].iter_mut().for_each(|victim| victim.check("MGET a b c => null"));
+        victims.push(log_in(nodes[3].client()));
+        let reply = admin.run("CLIENT KILL USER id");
+        if reply.is_error_of("NOACK") {
+            eventually("no victim is left", || !admin.run("CLIENT KILL USER id").is_error());
+            return false;
+        }
+        assert_eq!(reply, Value::Int(5));
+        assert!(victims.iter_mut().all(|victim| victim.try_call(&["PING"]).is_err()));
+        true
+    });
+    bystander.check("MGET a b c => null");
+    admin.check(
+        "CLIENT KILL USER nobody => -ERR No such user\nCLIENT KILL USER id x => -ERR syntax",
+    );
+
+    let mut own = log_in(client(&nodes[3]));
+    let reply = own.run("CLIENT KILL USER id SKIPME no");
+    assert!(reply == Value::Int(1) || reply.is_error_of("NOACK"), "{reply}");
+    assert!(own.is_closed_after_draining());
+
+    let troubles: [fn(&mut TestServer); 2] = [|node| node.pause(), TestServer::kill];
+    for trouble in troubles {
+        let mut victim = log_in(client(&nodes[2]));
+        trouble(&mut nodes[3]);
+        eventually("only the replica is missing", || {
+            let reply = admin.run("CLIENT KILL USER id");
+            assert!(reply.is_error_of("NOACK"), "{reply}");
+            reply.to_string().contains("on 1 of 4 nodes")
+        });
+        assert!(victim.is_closed_after_draining());
+    }
 }
 
 #[test]
