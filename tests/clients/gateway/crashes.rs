@@ -72,6 +72,29 @@ fn socket_io_server_stays_up() {
     }
 }
 
+#[test]
+#[ignore = "needs client libraries"]
+fn shared_connection_counts_exactly_on_the_healthy_shards_while_a_primary_hangs_and_dies() {
+    let Some(tools) = client_libraries() else { return };
+    let _plain_text = tls::disable();
+    let mut cache = Cache::start();
+    let name = "node shared_ioredis.js";
+    let counter = Reader { name, output: process(&command(&tools, cache.port(), name)) };
+    counter.wait_for_requests(&TAGS, 30);
+    cache.nodes[0].pause();
+    counter.wait_for_requests(&TAGS[1..], OUTAGE_REQUESTS);
+    cache.nodes[0].kill();
+    counter.wait_for_requests(&TAGS[1..], OUTAGE_REQUESTS);
+    cache.fail_over(0);
+    let earlier = counter.versions(TAGS[0]).len();
+    eventually("the shard serves again", || counter.versions(TAGS[0]).len() > earlier);
+    assert!(!(counter.output)().contains("connection closed"));
+    for tag in &TAGS[1..] {
+        let counts = counter.versions(tag);
+        assert!(counts.iter().copied().eq(1..=counts.len() as u64), "{counts:?}");
+    }
+}
+
 /// Three primaries, followed by their replicas. Clients use the last node, which never crashes.
 struct Cache {
     nodes: Vec<TestServer>,
