@@ -14,7 +14,9 @@ use crate::spec::{CmdError, Flags, Group, Route};
 use crate::state::ClientFlags;
 use crate::state::conditions::Condition;
 
-const FENCED: CmdError = CmdError::text("TRYAGAIN An earlier request was refused");
+/// The refusal of a request that has arrived behind another refusal.
+pub const FENCED_TEXT: &str = "TRYAGAIN An earlier request was refused";
+const FENCED: CmdError = CmdError::text(FENCED_TEXT);
 const REVOKED: CmdError = CmdError::text("TRYAGAIN The gateway has given up this link");
 const NOT_PRIMARY: CmdError = CmdError::text("TRYAGAIN The node is not a primary with slots");
 const DOWN: CmdError = CmdError::text("CLUSTERDOWN The cluster is down");

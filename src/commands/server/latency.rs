@@ -93,7 +93,11 @@ pub const LATENCY_RESET: Command = Command::new(
         complexity: "O(1)",
         group: Group::Server,
         arity: Arity::AtLeast(2),
-        flags: Flags::ADMIN.union(Flags::NO_SCRIPT).union(Flags::LOADING).union(Flags::STALE).union(Flags::HAS_EFFECT),
+        flags: Flags::ADMIN
+            .union(Flags::NO_SCRIPT)
+            .union(Flags::LOADING)
+            .union(Flags::STALE)
+            .union(Flags::HAS_EFFECT),
         args: &[Arg::string("event").optional().multiple()],
         tips: &["request_policy:all_nodes", "response_policy:agg_sum"],
         gateway: Some(Route::Any),

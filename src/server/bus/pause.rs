@@ -73,7 +73,7 @@ async fn send_counters(
     let timeout = Duration::from_millis(settings.cluster_manual_failover_timeout.into());
     let limit = timeout / TIMEOUT_DIVISOR;
     let is_tls = settings.tls_cluster || replica.port == 0;
-    let request = encode_command(&[b"PEER", &b"COUNTERS"[..], &serde_json::to_vec(counts)?]);
+    let request = encode_command(&["PEER", "COUNTERS", &serde_json::to_string(counts)?]);
     let exchange = async {
         let port = replica.client_port(is_tls);
         let mut stream = dialer.dial_link(&replica.ip, port, limit, is_tls).await?;
