@@ -32,6 +32,7 @@ pub use coroutines::{Coroutines, Suspended};
 pub use eviction::{EvictionContext, EvictionDriver, needs_background_eviction};
 pub use expiry::{expire_step, may_expire};
 pub use replay::{Replay, ReplayError};
+pub use requests::Requests;
 pub use session::Session;
-pub use turn::Progress;
+pub use turn::{Progress, parsed_max};
 pub use worker::Worker;

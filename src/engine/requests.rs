@@ -1,12 +1,12 @@
 //! A connection's request queue: requests are received, parsed and then run in order.
 
-use crate::resp::{Batch, BufferPool, Limits, Parser, ProtocolError, RawRequest};
+use crate::resp::{Batch, BufferPool, Limits, Parsed, Parser, ProtocolError, RawRequest};
 use crate::state::account::Holding;
 
 /// The input of a connection that has not run yet.
 #[derive(Debug, Default)]
-pub(super) struct Requests {
-    pub parser: Parser,
+pub struct Requests {
+    pub(super) parser: Parser,
     batch: Batch,
     /// The first request of `batch` that has not run.
     next: usize,
@@ -15,43 +15,43 @@ pub(super) struct Requests {
 impl Requests {
     /// Whether every request that was parsed has run.
     #[inline]
-    pub fn is_done(&self) -> bool {
+    pub(super) fn is_done(&self) -> bool {
         self.next == self.batch.len()
     }
 
     /// The request that comes next.
     #[inline]
-    pub fn first(&self) -> RawRequest<'_> {
+    pub(super) fn first(&self) -> RawRequest<'_> {
         self.batch.request(self.parser.input(), self.next)
     }
 
     /// The requests that were parsed and have not run.
     #[inline]
-    pub fn left(&self) -> impl ExactSizeIterator<Item = RawRequest<'_>> {
+    pub(super) fn left(&self) -> impl ExactSizeIterator<Item = RawRequest<'_>> {
         let input = self.parser.input();
         (self.next..self.batch.len()).map(move |index| self.batch.request(input, index))
     }
 
     /// Bytes of the next `count` requests in the stream.
-    pub fn wire_len(&self, count: usize) -> u64 {
+    pub(super) fn wire_len(&self, count: usize) -> u64 {
         (self.next..self.next + count).map(|index| self.batch.wire_len(index)).sum()
     }
 
     /// Bytes of one of the next requests in the stream.
     #[inline]
-    pub fn wire_len_of(&self, index: usize) -> u64 {
+    pub(super) fn wire_len_of(&self, index: usize) -> u64 {
         self.batch.wire_len(self.next + index)
     }
 
     /// The bytes of the parsed requests' big arguments.
     #[inline]
-    pub fn big_bytes(&self) -> usize {
+    pub(super) fn big_bytes(&self) -> usize {
         self.batch.big_bytes()
     }
 
     /// The memory of the requests.
     #[inline]
-    pub fn holding(&self) -> Holding {
+    pub(super) fn holding(&self) -> Holding {
         let big = self.batch.big_bytes();
         Holding {
             total: self.parser.resident() + self.batch.heap_bytes() + big,
@@ -62,12 +62,12 @@ impl Requests {
 
     /// Marks `count` more requests as run.
     #[inline]
-    pub fn advance(&mut self, count: usize) {
+    pub(super) fn advance(&mut self, count: usize) {
         self.next += count;
     }
 
     /// Marks all parsed requests as run.
-    pub fn advance_all(&mut self) {
+    pub(super) fn advance_all(&mut self) {
         self.next = self.batch.len();
     }
 
@@ -76,13 +76,25 @@ impl Requests {
     /// # Errors
     /// On a protocol error, after which the rest of the input is unusable.
     #[inline]
-    pub fn parse(&mut self, limits: &Limits, max: usize) -> Result<(), ProtocolError> {
+    pub(super) fn parse(&mut self, limits: &Limits, max: usize) -> Result<(), ProtocolError> {
         self.forget_done();
         self.parser.parse(limits, max, &mut self.batch)
     }
 
+    /// Appends a request that a gateway's router has parsed. Returns false if `max` requests are
+    /// parsed already, or input is not.
+    #[inline]
+    pub fn adopt(&mut self, request: Parsed<'_>, max: usize, buffers: &mut BufferPool) -> bool {
+        if self.is_done() {
+            self.forget_done();
+            self.batch.borrow(buffers);
+            self.parser.borrow(buffers);
+        }
+        self.batch.len() < max && self.parser.adopt(request, &mut self.batch)
+    }
+
     /// Whether something was received that has not run.
-    pub fn has_more(&mut self) -> bool {
+    pub(super) fn has_more(&mut self) -> bool {
         if !self.is_done() {
             return true;
         }
@@ -97,13 +109,13 @@ impl Requests {
 
     /// Borrows the buffers for parsing from the worker's pool.
     #[inline]
-    pub fn borrow_buffers(&mut self, buffers: &mut BufferPool) {
+    pub(super) fn borrow_buffers(&mut self, buffers: &mut BufferPool) {
         self.batch.borrow(buffers);
     }
 
     /// Returns the buffers to the pool if all parsed requests have run.
     #[inline]
-    pub fn give_buffers_back(&mut self, buffers: &mut BufferPool) {
+    pub(super) fn give_buffers_back(&mut self, buffers: &mut BufferPool) {
         if self.is_done() {
             self.forget_done();
             self.batch.give_back(buffers);

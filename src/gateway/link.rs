@@ -5,11 +5,11 @@ use std::collections::VecDeque;
 use super::framer::Framer;
 use super::outcome::Class;
 use super::reply::ABORTED;
-use super::round::{PROBE, Payload, least};
+use super::round::{Payload, least};
 use crate::base::{Millis, NodeId};
 use crate::commands::gateway::fence::is_busy;
 use crate::resp::scanner::{self, KILLED, Malformed, REFUSAL};
-use crate::resp::{Batch, Encoder, Proto, encode_command};
+use crate::resp::{Batch, Encoder, Parsed, Proto, encode_command};
 use crate::state::scripting::scripts::CachedScript;
 use crate::state::{Client, ClientFlags};
 
@@ -89,7 +89,7 @@ enum Awaited {
     /// The reply to PEER REVOKE. Only another process than the one that named the trunks rejects
     /// it.
     Revocation,
-    /// The reply to a probe, or to a part of this class that the router has given up.
+    /// The reply to a part of this class that the router has given up.
     Late(Class),
     /// The reply to MULTI or to a queued command.
     Queued,
@@ -100,8 +100,6 @@ enum Awaited {
 pub(crate) struct Link<T> {
     pub node: NodeId,
     pub(super) created: Millis,
-    /// When the node last sent something, or was probed.
-    pub(super) silent_since: Millis,
     /// The node is silent, so the link takes no requests. See `Router::set_silent`.
     pub(super) is_silent: bool,
     /// The driver's connection to the node.
@@ -131,7 +129,6 @@ impl<T: Default> Link<T> {
         Link {
             node,
             created,
-            silent_since: created,
             is_silent: false,
             transport: T::default(),
             out: Encoder::default(),
@@ -188,13 +185,6 @@ impl<T: Default> Link<T> {
         }
     }
 
-    /// Asks the node whether it still answers. The link is late until it does.
-    pub(super) fn probe(&mut self, now: Millis) {
-        self.out.raw(PROBE);
-        self.awaited.push_back(Awaited::Late(Class::Optional));
-        self.silent_since = now;
-    }
-
     /// Sends an encoded CLIENT TRACKING. If the node refuses it, the fence also stops the requests
     /// behind it.
     #[cold]
@@ -219,7 +209,7 @@ impl<T: Default> Link<T> {
         (self.remote.tracks || (frame[0] != REFUSAL && has_parts)).then_some(Event::StateFailed)
     }
 
-    /// Whether the node has yet to answer a probe, or a part that was skipped.
+    /// Whether the node has yet to answer a part that the router has given up.
     pub(super) fn is_late(&self) -> bool {
         self.awaited.iter().any(|awaited| matches!(awaited, Awaited::Late(_)))
     }
@@ -297,7 +287,9 @@ impl<T: Default> Link<T> {
 
     pub(super) fn end_round(&mut self) {
         self.answered = None;
-        self.awaited.shrink_to(AWAITED_KEPT);
+        if self.awaited.capacity() > AWAITED_KEPT {
+            self.awaited.shrink_to(AWAITED_KEPT);
+        }
     }
 
     /// Sends the client's state, unless the node has this version.
@@ -352,12 +344,14 @@ impl<T: Default> Link<T> {
         self.remote.acks = least(self.remote.acks, Some(own));
     }
 
+    /// Sends a part. `pass` may take a client's request that no output of the link precedes.
     #[inline]
     pub(super) fn send(
         &mut self,
         (index, payload): (usize, &Payload),
         hints: Hints,
         (batch, input): (&Batch, &[u8]),
+        pass: impl FnOnce(Parsed<'_>) -> bool,
     ) {
         self.resume();
         let has_hints = hints != Hints::default();
@@ -375,9 +369,11 @@ impl<T: Default> Link<T> {
         }
         match payload {
             Payload::Request(request) | Payload::Call { request, .. } => {
-                match batch.encoded(input, *request) {
-                    Some(encoded) => self.out.raw(encoded),
-                    None => self.out.request(batch.request(input, *request).args()),
+                if !(self.out.is_empty() && pass(Parsed { batch, input, index: *request })) {
+                    match batch.encoded(input, *request) {
+                        Some(encoded) => self.out.raw(encoded),
+                        None => self.out.request(batch.request(input, *request).args()),
+                    }
                 }
             }
             Payload::Encoded(bytes) => self.out.raw(bytes),

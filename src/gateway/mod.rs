@@ -6,21 +6,25 @@
 //! | `layout` | the primaries of a cluster view |
 //! | `plan` | turns the client's requests into a round, by their routes |
 //! | `round` | the requests in progress, and the order of their replies |
+//! | `effect` | what a request changes in its connection |
 //! | `reply`, `merge`, `info` | combine the replies of several nodes |
 //! | `retry` | decides when and where to send a refused request again |
 //! | `outcome` | the table of what happens to a request whose node does not answer |
 //! | `outages` | since when each primary has been unavailable |
 //! | `link`, `framer` | the protocol with one node's session |
+//! | `links` | a connection's links, and which of them have changed |
 //! | `pushes` | messages and invalidations from several nodes |
 //! | `subscriptions` | the client's subscriptions, and their confirmations |
 //! | `tracking` | the options of CLIENT TRACKING, which each link repeats |
 //! | `router` | one connection: it joins the above |
 //! | `trunk` | many links on one socket |
 
+mod effect;
 mod framer;
 mod info;
 mod layout;
 mod link;
+mod links;
 mod merge;
 mod outages;
 mod outcome;
@@ -39,12 +43,13 @@ mod wait_limit;
 
 pub(crate) use layout::Layout;
 pub(crate) use outages::Outages;
-pub(crate) use router::{Closure, HOME, LinkFailure, Next, Router};
+pub(crate) use round::RoundPool;
+pub(crate) use router::{Closure, HOME, LinkFailure, Next, Router, Transport};
 
 use crate::base::Millis;
 use crate::commands::Table;
 use crate::config::Settings;
-use crate::resp::BufferPool;
+use crate::resp::{BufferPool, Parsed};
 use crate::state::{Client, Server};
 
 /// The server state that the I/O driver passes to a [`Router`] for one step.
@@ -54,7 +59,11 @@ pub(crate) struct Context<'a> {
     pub table: &'static Table,
     /// The client of the home session, which has the user, the database and the protocol.
     pub client: &'a mut Client,
+    /// Appends a request to those that the home session has parsed. If that returns false, the
+    /// request goes to the output of the home session's link instead.
+    pub pass_home: &'a mut dyn FnMut(Parsed<'_>, &Client, &mut BufferPool) -> bool,
     pub buffers: &'a mut BufferPool,
+    pub rounds: &'a mut RoundPool,
     pub rng: &'a mut crate::base::Rng,
     pub now: Millis,
 }

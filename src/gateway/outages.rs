@@ -22,8 +22,6 @@ pub(crate) struct Outages {
     by_node: BTreeMap<Option<NodeId>, Outage>,
     /// The slots without an owner, as of the last call of [`Outages::follow`].
     unowned: SlotSet,
-    /// When the latest request was sent that could have moved, and that the first primary answered.
-    pub(super) first_heard_at: Millis,
 }
 
 impl Outages {

@@ -6,6 +6,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use super::effect::Effect;
 use super::merge;
 use super::outcome::Class;
 use super::reply::{Reply, write_partial_failure};
@@ -14,8 +15,8 @@ use crate::base::{Millis, NodeId, Slot};
 use crate::resp::Encoder;
 use crate::state::scripting::scripts::CachedScript;
 
-/// See [`Payload::probe`].
-pub(super) const PROBE: &[u8] = b"*2\r\n$4\r\nPEER\r\n$4\r\nACKS\r\n";
+/// The most requests and parts for which a worker's pool keeps storage.
+const POOLED_MAX: usize = 2048;
 
 /// The node that runs a part. Each attempt resolves it with the latest layout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,7 +29,8 @@ pub(super) enum Target {
     /// This primary. If it no longer has slots, as after a failover, the current owner of the given
     /// slot, which used to be one of them.
     Shard(NodeId, Slot),
-    /// Only this node. If it refuses, the round's kind decides what happens: see `Router::refuse`.
+    /// Only this node. If it refuses, the round's effect decides what happens: see
+    /// `Router::refuse`.
     Node(NodeId),
     /// This node, if it answers soon. Otherwise the part is skipped.
     Optional(NodeId),
@@ -72,7 +74,7 @@ impl Payload {
 
     /// A request without any effect. Its reply shows that the node has run all earlier requests.
     pub fn probe() -> Payload {
-        Payload::Encoded(PROBE.to_vec())
+        Payload::Encoded(b"*2\r\n$4\r\nPEER\r\n$4\r\nACKS\r\n".to_vec())
     }
 
     #[inline]
@@ -127,24 +129,10 @@ pub(super) enum Kind {
     Slots,
     First,
     Home,
-    /// A round of this kind, or of any kind below, has a single request.
-    Barrier,
+    /// A single request, which must not overtake earlier ones or be overtaken.
+    Alone,
+    /// The same for a request that may wait until the client's own timeout.
     Blocking,
-    Info,
-    Wait,
-    Session,
-    /// SELECT with this database, which may be denied or may not exist.
-    Select(i64),
-    Reset,
-    Watch,
-    WatchedExec,
-    /// It begins or ends subscriptions: see [`Round::change`].
-    Subscription,
-    ClientId,
-    /// CLIENT TRACKING, in the session that checks it.
-    Tracking,
-    /// The round after an accepted CLIENT TRACKING, which brings the change to the other sessions.
-    Spread,
 }
 
 /// The stage of a round whose replies may lack memory: see `Router::measure`.
@@ -178,6 +166,7 @@ struct Request {
 pub(super) struct Round {
     /// `None` while no request needs a node.
     pub kind: Option<Kind>,
+    pub effect: Option<Effect>,
     pub began: Millis,
     /// The bytes of the round's requests, including the copies in its parts.
     pub request_bytes: usize,
@@ -187,7 +176,7 @@ pub(super) struct Round {
     pub optional_since: Millis,
     /// The unavailable nodes that [`Target::Any`] no longer means.
     pub passed_over: Vec<NodeId>,
-    /// The round has sent nothing yet, and waits until this time for the answer to a probe.
+    /// The round has sent nothing yet, and waits until this time for a quiet node's answer.
     pub probe_end: Option<Millis>,
     /// The round's single request changes each node that replies OK, even if it writes no keys.
     pub changes_nodes: bool,
@@ -195,8 +184,6 @@ pub(super) struct Round {
     has_changed_node: bool,
     /// A merged read asks its slots for several keys each, so their nodes may need grants.
     pub has_bulk_read: bool,
-    /// The change of subscriptions that the round makes.
-    pub change: Option<Change>,
     pub run: Run,
     /// The sizes of the discarded replies, by request.
     sizes: Box<[usize]>,
@@ -212,11 +199,33 @@ pub(super) struct Round {
     held: usize,
 }
 
+/// The storage of a worker's finished rounds, so that a new round allocates nothing.
+#[derive(Debug, Default)]
+pub(crate) struct RoundPool {
+    free: Vec<(Vec<Request>, Vec<Part>)>,
+    /// The capacity of all vectors in `free`.
+    capacity: usize,
+}
+
 impl Round {
-    pub fn new(capacity: usize, began: Millis) -> Round {
-        let requests = Vec::with_capacity(capacity);
-        let parts = Vec::with_capacity(capacity);
-        Round { requests, parts, began, optional_since: began, ..Round::default() }
+    /// Begins this round, which must be empty.
+    #[inline]
+    pub fn begin(&mut self, now: Millis, pool: &mut RoundPool) {
+        let (requests, parts) = pool.free.pop().unwrap_or_default();
+        pool.capacity -= requests.capacity() + parts.capacity();
+        *self = Round { requests, parts, began: now, optional_since: now, ..Round::default() };
+    }
+
+    #[inline]
+    pub fn recycle(self, pool: &mut RoundPool) {
+        let Round { mut requests, mut parts, .. } = self;
+        let capacity = pool.capacity + requests.capacity() + parts.capacity();
+        if capacity <= POOLED_MAX {
+            requests.clear();
+            parts.clear();
+            pool.free.push((requests, parts));
+            pool.capacity = capacity;
+        }
     }
 
     /// Whether a request of this kind may join. If so, the round has that kind afterwards.
@@ -225,9 +234,16 @@ impl Round {
         *self.kind.get_or_insert(kind) == kind
     }
 
+    /// Whether a request with this effect may join. If so, the round has that effect afterwards.
+    pub fn admits_effect(&mut self, effect: Effect) -> bool {
+        let is_admitted = self.admits(Kind::Alone);
+        self.effect = is_admitted.then_some(effect);
+        is_admitted
+    }
+
     #[inline]
     pub fn is_full(&self) -> bool {
-        !matches!(self.kind, None | Some(Kind::Slots | Kind::First | Kind::Home))
+        matches!(self.kind, Some(Kind::Alone | Kind::Blocking))
     }
 
     #[inline(always)]
@@ -282,7 +298,12 @@ impl Round {
 
     /// Whether the round begins subscriptions.
     pub fn subscribes(&self) -> bool {
-        self.change.is_some_and(|change| change.begins)
+        self.change().is_some_and(|change| change.begins)
+    }
+
+    /// The change of subscriptions that the round makes.
+    pub fn change(&self) -> Option<Change> {
+        if let Some(Effect::Subscription(change)) = self.effect { Some(change) } else { None }
     }
 
     pub fn held(&self) -> usize {
@@ -435,7 +456,7 @@ impl Round {
     pub fn has_only_reads(&self) -> bool {
         let is_read =
             |part: &Part| part.traits.is_read && !matches!(part.payload, Payload::Transaction(_));
-        matches!(self.kind, Some(Kind::Slots | Kind::Barrier))
+        matches!(self.kind, Some(Kind::Slots | Kind::Alone))
             && !self.is_done()
             && self.parts[self.oldest_parts().start..].iter().all(is_read)
     }

@@ -4,6 +4,7 @@
 //! is read into a separate block behind an `Arc`, so that a handler can keep it without copying it
 //! or borrowing the batch mutably.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use super::buffer_pool::BufferPool;
@@ -67,6 +68,14 @@ pub struct Batch {
     /// Whether any request took the parser's slow path. The input may no longer hold such a request
     /// as RESP.
     has_assembled: bool,
+}
+
+/// A request of a batch, with the input into which the batch points.
+#[derive(Clone, Copy)]
+pub struct Parsed<'a> {
+    pub batch: &'a Batch,
+    pub input: &'a [u8],
+    pub index: usize,
 }
 
 /// The span capacity that a cleared batch retains.
@@ -163,6 +172,11 @@ impl Batch {
     #[inline]
     #[must_use]
     pub fn encoded<'a>(&self, input: &'a [u8], index: usize) -> Option<&'a [u8]> {
+        input.get(self.encoded_range(index)?)
+    }
+
+    #[inline]
+    fn encoded_range(&self, index: usize) -> Option<Range<usize>> {
         let Entry { first, count, .. } =
             *self.requests.get(index).filter(|_| !self.has_assembled)?;
         let name = self.spans[first as usize];
@@ -170,7 +184,7 @@ impl Batch {
         // The fast path accepts no leading zeros, so a header's length follows from its number.
         let header = |number: u32| number.max(1).ilog10() + 4;
         let start = name.start - header(name.len) - header(count);
-        input.get(start as usize..(last.start + last.len + 2) as usize)
+        Some(start as usize..(last.start + last.len + 2) as usize)
     }
 
     /// Removes the requests and releases their big arguments.
@@ -195,6 +209,34 @@ impl Batch {
     pub(super) fn finish(&mut self, first: usize, wire: usize) {
         let count = (self.spans.len() - first) as u32;
         self.requests.push(Entry { first: first as u32, count, wire: wire as u64 });
+    }
+
+    /// Adds a request of another batch. Its small arguments are appended to `buffer`, in which the
+    /// spans count from `start`, and its big ones are shared.
+    #[inline]
+    pub(super) fn copy(&mut self, source: Parsed<'_>, buffer: &mut Vec<u8>, start: usize) {
+        let Parsed { batch, input, index } = source;
+        let request = batch.request(input, index);
+        let first = self.spans.len();
+        if let Some(range) = batch.encoded_range(index) {
+            let begin = buffer.len() - start;
+            for span in request.spans {
+                self.push_small(span.start as usize - range.start + begin, span.len as usize);
+            }
+            buffer.extend_from_slice(&input[range]);
+        } else {
+            self.has_assembled = true;
+            for (at, arg) in request.args().enumerate() {
+                if let Some(big) = request.big(at) {
+                    self.spans.push(Span::of_big(self.bigs.len()));
+                    self.bigs.push(Arc::clone(big));
+                } else {
+                    self.push_small(buffer.len() - start, arg.len());
+                    buffer.extend_from_slice(arg);
+                }
+            }
+        }
+        self.finish(first, batch.wire_len(index) as usize);
     }
 
     /// Adds a request that the parser's slow path has assembled, and that starts at offset `begin`
@@ -307,7 +349,7 @@ impl<'a> RawRequest<'a> {
     /// A sub-range of the arguments, possibly empty, reindexed from 0.
     #[inline]
     #[must_use]
-    pub fn part(self, indexes: std::ops::Range<usize>) -> RawRequest<'a> {
+    pub fn part(self, indexes: Range<usize>) -> RawRequest<'a> {
         RawRequest { spans: &self.spans[indexes], ..self }
     }
 

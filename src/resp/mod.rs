@@ -14,7 +14,7 @@ pub mod scanner;
 pub mod value;
 mod whole;
 
-pub use batch::{Batch, OwnedRequest, RawRequest, Span};
+pub use batch::{Batch, OwnedRequest, Parsed, RawRequest, Span};
 pub use buffer_pool::BufferPool;
 pub use client::{ReplyDecoder, ReplyError, encode_command};
 pub use encoder::{Encoder, Mark, Proto};

@@ -4,6 +4,7 @@
 //! has asked for it or must see a change ([`super::control::wakeups`]). Periods are aligned to the
 //! tick's number, so all tasks of a thread with the same period share one wake-up.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
@@ -49,6 +50,14 @@ pub(super) struct Ticks {
     delivered: Notify,
     /// The thread wakes its sleeping tasks itself, so the control loop wakes it only once.
     received: Notify,
+    /// Each [`Hold`] has a reference.
+    holds: Arc<()>,
+}
+
+/// A request for each tick, until this is dropped. A short hold usually costs no wake-up.
+#[derive(Debug)]
+pub(super) struct Hold {
+    _reference: Arc<()>,
 }
 
 impl Ticks {
@@ -65,6 +74,11 @@ impl Ticks {
         if number < self.due_at.load(SeqCst) {
             self.due_at.fetch_min(number, SeqCst);
         }
+    }
+
+    #[inline]
+    pub(super) fn hold(&self) -> Hold {
+        Hold { _reference: Arc::clone(&self.holds) }
     }
 
     /// Waits for the next tick whose number is a multiple of `period`. Another future on the thread
@@ -98,7 +112,7 @@ impl Ticks {
     /// Delivers the current tick if the thread has asked for it or it `is_forced`. A busy thread
     /// gets one tick for all that it has missed.
     pub(super) fn offer(&self, is_forced: bool) {
-        if is_forced || self.due_at.load(SeqCst) <= number() {
+        if is_forced || self.due_at.load(SeqCst) <= number() || Arc::strong_count(&self.holds) > 1 {
             self.due_at.store(u64::MAX, SeqCst);
             if !self.is_pending.swap(true, SeqCst) {
                 self.delivered.notify_one();
@@ -126,6 +140,10 @@ mod tests {
         assert_eq!([gets(false), gets(false), gets(true)], [true, false, true]);
         ticks.request_at(number() + 2);
         assert_eq!([gets(false), gets(false), gets(false)], [false, true, false]);
+        let hold = ticks.hold();
+        assert_eq!([gets(false), gets(false)], [true, true]);
+        drop(hold);
+        assert!(!gets(false));
 
         let mut cx = Context::from_waker(Waker::noop());
         let mut sleeper = pin!(ticks.sleep_until(number() + 3));

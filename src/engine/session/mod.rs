@@ -86,6 +86,19 @@ impl Session {
         &mut self.requests.parser
     }
 
+    /// The client and the request queue, borrowed together for a gateway's router.
+    #[inline]
+    pub fn client_and_requests(&mut self) -> (&mut Client, &mut Requests) {
+        (&mut self.client, &mut self.requests)
+    }
+
+    /// Whether a request is parsed and has not run.
+    #[inline]
+    #[must_use]
+    pub fn has_parsed_requests(&self) -> bool {
+        !self.requests.is_done()
+    }
+
     /// The bytes of the big arguments that have left the parser, and whose requests wait to run.
     #[inline]
     #[must_use]

@@ -13,8 +13,9 @@ use super::stage::Stack;
 use super::wait::Wait;
 use super::worker::Worker;
 use crate::commands::admission;
-use crate::state::ClientFlags;
+use crate::config::Settings;
 use crate::state::account::FREE_MAX;
+use crate::state::{Client, ClientFlags, Server};
 
 /// Requests parsed before the first of them runs.
 const PARSED_MAX: usize = 256;
@@ -164,15 +165,11 @@ impl Session {
     /// Parses the next requests; false when there is none to run.
     #[inline]
     fn parse(&mut self, worker: &mut Worker) -> bool {
-        let limits = admission::request_limits(worker.settings(), &self.client);
+        let (server, settings, _) = worker.parts();
+        let limits = admission::request_limits(settings, &self.client);
         // Before authentication, parse one request at a time: it may change the limits for the
         // next.
-        let max = match limits.authenticated {
-            false => 1,
-            true if self.client.pace.is_some_and(|it| it.portion < FREE_MAX) => TIGHT_PARSED_MAX,
-            true if has_too_much_output(worker) => TIGHT_PARSED_MAX,
-            true => PARSED_MAX,
-        };
+        let max = if limits.authenticated { parsed_max(&self.client, server, settings) } else { 1 };
         match self.requests.parse(&limits, max) {
             Ok(()) => !self.requests.is_done(),
             Err(error) => {
@@ -206,6 +203,15 @@ impl Session {
             Progress::NeedsInput
         }
     }
+}
+
+/// The most requests of a client that may be parsed before the first of them runs.
+#[inline]
+#[must_use]
+pub fn parsed_max(client: &Client, server: &Server, settings: &Settings) -> usize {
+    let is_tight = client.pace.is_some_and(|it| it.portion < FREE_MAX)
+        || server.has_too_much_output(settings.maxmemory);
+    if is_tight { TIGHT_PARSED_MAX } else { PARSED_MAX }
 }
 
 #[inline]

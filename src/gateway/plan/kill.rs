@@ -16,6 +16,6 @@ impl Planner<'_, '_> {
         let targets = others.map(|node| Target::Optional(node.id)).chain([Target::Home]);
         let parts = targets.map(|target| (target, Payload::Encoded(request.clone())));
         let reply = Reply::Kills { nodes: view.nodes.len() };
-        self.add((Kind::Barrier, call.nature()), reply, parts)
+        self.add((Kind::Alone, call.nature()), reply, parts)
     }
 }

@@ -12,6 +12,7 @@ mod watch;
 
 use self::transaction::Transaction;
 use self::watch::Watch;
+use super::effect::Effect;
 use super::link::Remote;
 use super::outcome::Class;
 use super::reply::{Answers, Reply};
@@ -129,7 +130,7 @@ impl<'p> Planner<'p, '_> {
         let planned = match admitted.and_then(|()| self.route(call)) {
             Ok(planned) => planned,
             // A denied SELECT has its own round too, so that no request runs behind it.
-            Err(_) if self.is_select(call) && !self.round.admits(session_kind(call)) => {
+            Err(_) if self.is_select(call) && !self.round.admits_effect(session_effect(call)) => {
                 Planned::Later
             }
             Err(error) => self.reject(Some(call), error),
@@ -163,7 +164,7 @@ impl<'p> Planner<'p, '_> {
         let kind = match slot {
             _ if call.command.flags.contains(Flags::BLOCKING) => Kind::Blocking,
             // A publish gets its own round, so that it cannot overtake the client's earlier writes.
-            Some(_) if call.command.flags.contains(Flags::PUBSUB) => Kind::Barrier,
+            Some(_) if call.command.flags.contains(Flags::PUBSUB) => Kind::Alone,
             Some(_) => Kind::Slots,
             None => Kind::First,
         };
@@ -182,7 +183,7 @@ impl<'p> Planner<'p, '_> {
         }
         Ok(match call.command.route {
             Route::Refused if call.command.flags.contains(Flags::SHARES) => {
-                self.relay(call, Kind::Barrier, Target::Home)
+                self.relay(call, Kind::Alone, Target::Home)
             }
             Route::Refused => return Err(not_offered(call.command)),
             Route::AllShards(merge) if spec.container() == "script" => {
@@ -193,10 +194,10 @@ impl<'p> Planner<'p, '_> {
                 let mut shards = shards(&self.layout.primaries);
                 let start = self.cx.rng.index(shards.len());
                 shards.rotate_left(start);
-                if self.round.admits(Kind::Barrier) {
+                if self.round.admits(Kind::Alone) {
                     self.round.changes_nodes = spec.changes_each_node();
                 }
-                self.fan_out(call, Kind::Barrier, Reply::Merged(merge), shards)
+                self.fan_out(call, Kind::Alone, Reply::Merged(merge), shards)
             }
             Route::ChannelOwners(merge) => self.ask_channel_owners(call, merge),
             Route::Answering(merge) => self.ask_primaries(call, merge),
@@ -209,26 +210,26 @@ impl<'p> Planner<'p, '_> {
             | Route::AllShards(_)
             | Route::Keys
             | Route::Split(_) => self.relay(call, Kind::First, self.target_without_slot(call)),
-            Route::ClientId => self.relay(call, Kind::ClientId, Target::Any),
+            Route::ClientId => self.relay_with(call, Effect::ClientId, Target::Any),
             Route::Ping => match (self.nodes_with)(Remote::is_subscribed).first() {
                 Some(&node) if !(self.modes.translates_pushes || self.restores_subscriptions()) => {
-                    self.relay(call, Kind::Barrier, node)
+                    self.relay(call, Kind::Alone, node)
                 }
                 _ => self.relay(call, Kind::Home, Target::Home),
             },
             Route::Home => self.relay(call, Kind::Home, Target::Home),
-            Route::Session => self.relay(call, session_kind(call), Target::Home),
-            Route::Reset => self.relay(call, Kind::Reset, Target::Home),
+            Route::Session => self.relay_with(call, session_effect(call), Target::Home),
+            Route::Reset => self.relay_with(call, Effect::Reset, Target::Home),
             Route::Ignored => self.reply(OK),
             Route::Info => {
                 let primaries = super::info::primaries(call.request, self.layout);
                 let reply = Reply::Info { asked: primaries.len() };
                 let targets = primaries.into_iter().map(Target::Optional).chain([Target::Home]);
-                self.fan_out(call, Kind::Info, reply, targets)
+                self.fan_out(call, Kind::Alone, reply, targets)
             }
             Route::Scan => {
                 let cursor = Cursor::from_number(read_cursor(call.request.arg(1))?);
-                self.relay(call, Kind::Barrier, Target::Slot(cursor.slot))
+                self.relay(call, Kind::Alone, Target::Slot(cursor.slot))
             }
             Route::Wait => self.wait(call),
             Route::Multi => self.multi(),
@@ -282,6 +283,13 @@ impl<'p> Planner<'p, '_> {
         self.fan_out(call, kind, Reply::Relayed, [target])
     }
 
+    fn relay_with(&mut self, call: &Call<'_>, effect: Effect, target: Target) -> Planned {
+        match self.round.admits_effect(effect) {
+            true => self.relay(call, Kind::Alone, target),
+            false => Planned::Later,
+        }
+    }
+
     #[inline]
     fn fan_out(
         &mut self,
@@ -322,10 +330,14 @@ impl<'p> Planner<'p, '_> {
     }
 
     fn wait(&mut self, call: &Call<'_>) -> Planned {
+        if !self.round.admits(Kind::Blocking) {
+            return Planned::Later;
+        }
+        self.round.effect = Some(Effect::Wait);
         let nodes = or((self.nodes_with)(|it| it.has_written), Target::Any);
         self.fan_out(
             call,
-            Kind::Wait,
+            Kind::Blocking,
             Reply::Wait { closed_acks: self.modes.wait_limit.acks() },
             nodes,
         )
@@ -344,7 +356,7 @@ impl<'p> Planner<'p, '_> {
         }));
         let others = layout.primaries.iter().filter(|primary| primary.0 != home);
         let targets = others.map(|primary| Target::Optional(primary.0)).chain([Target::Home]);
-        self.fan_out(call, Kind::Barrier, reply, targets)
+        self.fan_out(call, Kind::Alone, reply, targets)
     }
 
     /// The target of a request without a slot.
@@ -385,11 +397,11 @@ impl Modes {
     }
 }
 
-/// The kind of a request that changes the home session.
-fn session_kind(call: &Call<'_>) -> Kind {
+/// The effect of a request that changes the home session.
+fn session_effect(call: &Call<'_>) -> Effect {
     match call.command.flags.contains(Flags::SELECTS) {
-        true => Kind::Select(call.request.get(1).and_then(parse_i64).unwrap_or(-1)),
-        false => Kind::Session,
+        true => Effect::Select(call.request.get(1).and_then(parse_i64).unwrap_or(-1)),
+        false => Effect::Session,
     }
 }
 

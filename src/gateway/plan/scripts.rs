@@ -29,7 +29,7 @@ impl Planner<'_, '_> {
     /// Plans a SCRIPT subcommand for all shards. It leaves out failed primaries, which get their
     /// scripts when they need them.
     pub(super) fn manage_scripts(&mut self, call: &Call<'_>, merge: Merge) -> Planned {
-        if !self.round.admits(Kind::Barrier) {
+        if !self.round.admits(Kind::Alone) {
             return Planned::Later;
         }
         let targets = shards(&self.layout.live).into_iter();
@@ -40,7 +40,7 @@ impl Planner<'_, '_> {
             parts.extend(others.map(|(target, _)| (target, Payload::Request(call.index))));
         }
         self.round.changes_nodes = call.command.spec.changes_each_node();
-        self.add((Kind::Barrier, call.nature()), Reply::Merged(merge), parts)
+        self.add((Kind::Alone, call.nature()), Reply::Merged(merge), parts)
     }
 
     /// The parts that flush the scripts of all nodes except the live primaries. The gateways of

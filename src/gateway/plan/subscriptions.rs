@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use super::{Call, Planned, Planner, or};
 use crate::base::Slot;
 use crate::commands::pubsub::kind_of;
+use crate::gateway::effect::Effect;
 use crate::gateway::reply::Reply;
 use crate::gateway::round::{Kind, Payload, Target};
 use crate::gateway::subscriptions::{Change, is_for_events};
@@ -14,7 +15,7 @@ use crate::spec::Merge;
 
 impl Planner<'_, '_> {
     pub(super) fn subscribe(&mut self, call: &Call<'_>) -> Planned {
-        if !self.round.admits(Kind::Subscription) {
+        if !self.round.admits(Kind::Alone) {
             return Planned::Later;
         }
         let Call { command, request, index } = *call;
@@ -58,7 +59,7 @@ impl Planner<'_, '_> {
     }
 
     pub(super) fn unsubscribe(&mut self, call: &Call<'_>) -> Planned {
-        if !self.round.admits(Kind::Subscription) {
+        if !self.round.admits(Kind::Alone) {
             return Planned::Later;
         }
         let mut parts = self.parts_by_slot(call);
@@ -78,8 +79,9 @@ impl Planner<'_, '_> {
     fn change(&mut self, call: &Call<'_>, begins: bool, parts: Vec<(Target, Payload)>) -> Planned {
         self.modes.subscriptions.get_or_insert_default();
         let kind = kind_of(call.command.spec);
-        self.round.change = Some(Change { kind, begins, request: call.index });
-        self.add((Kind::Subscription, call.nature()), Reply::OnlyError, parts)
+        let change = Change { kind, begins, request: call.index };
+        self.round.effect = Some(Effect::Subscription(change));
+        self.add((Kind::Alone, call.nature()), Reply::OnlyError, parts)
     }
 
     /// With several shards, a part for each run of shard channels with the same slot.
@@ -103,6 +105,6 @@ impl Planner<'_, '_> {
         let ids: BTreeSet<_> = call.request.args().skip(2).filter_map(owner).collect();
         let owners = layout.primaries.iter().filter(|primary| ids.contains(&primary.0));
         let targets = owners.map(|&(id, slot)| Target::Shard(id, slot)).collect();
-        self.fan_out(call, Kind::Barrier, Reply::Merged(merge), or(targets, Target::Any))
+        self.fan_out(call, Kind::Alone, Reply::Merged(merge), or(targets, Target::Any))
     }
 }

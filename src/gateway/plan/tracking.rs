@@ -3,6 +3,7 @@
 
 use super::{Call, OK, Planned, Planner};
 use crate::base::number::parse_i64;
+use crate::gateway::effect::Effect;
 use crate::gateway::reply::Reply;
 use crate::gateway::round::{Kind, Payload, Target};
 use crate::gateway::tracking::{Mode, Options, Recipient};
@@ -48,8 +49,11 @@ impl Planner<'_, '_> {
             options.recipient = Recipient::OnFirst;
         }
         let part = (session_of(options.recipient), Payload::Encoded(encode_command(&args)));
+        if !self.round.admits_effect(Effect::Tracking) {
+            return Ok(Planned::Later);
+        }
         self.modes.next_tracking = Some(Box::new(options));
-        Ok(self.add((Kind::Tracking, call.nature()), Reply::Relayed, [part]))
+        Ok(self.add((Kind::Alone, call.nature()), Reply::Relayed, [part]))
     }
 
     /// Whether this is the client's own ID, and the home session must stand in for the primary of a
@@ -65,7 +69,7 @@ impl Planner<'_, '_> {
             Recipient::Own(id) => Reply::Redirect(id),
             Recipient::Direct | Recipient::OnFirst => Reply::Relayed,
         };
-        self.fan_out(call, Kind::Barrier, reply, [session_of(recipient)])
+        self.fan_out(call, Kind::Alone, reply, [session_of(recipient)])
     }
 
     pub(super) fn caching(&mut self, call: &Call<'_>) -> Planned {

@@ -8,9 +8,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::keys::Pieces;
-use super::{Call, Modes, Nature, OK, Planned, Planner, may_write, session_kind};
+use super::{Call, Modes, Nature, OK, Planned, Planner, may_write, session_effect};
 use crate::base::Slot;
 use crate::commands::gateway::{CROSS_SLOT, check_nested, is_script_flush};
+use crate::gateway::effect::Effect;
 use crate::gateway::outcome::Class;
 use crate::gateway::reply::{Element, Reply, SplitElement};
 use crate::gateway::round::{Block, Kind, Payload, Target};
@@ -48,8 +49,8 @@ pub(super) struct Transaction {
     without_slot: Target,
     flushes_scripts: bool,
     has_failed: bool,
-    /// The kind of a SELECT that it has refused. Its EXEC counts as that SELECT.
-    select: Option<Kind>,
+    /// The effect of a SELECT that it has refused. Its EXEC counts as that SELECT.
+    select: Option<Effect>,
 }
 
 impl Transaction {
@@ -201,7 +202,7 @@ impl Planner<'_, '_> {
         let Some(transaction) = self.modes.transaction.take() else {
             return self.fail(&CmdError::text("ERR EXEC without MULTI"));
         };
-        if transaction.select.is_some_and(|kind| !self.round.admits(kind)) {
+        if transaction.select.is_some_and(|effect| !self.round.admits_effect(effect)) {
             self.modes.transaction = Some(transaction);
             return Planned::Later;
         }
@@ -212,16 +213,17 @@ impl Planner<'_, '_> {
         let watch = self.modes.watch;
         let flags = transaction.flags;
         let kind = match watch {
-            Some(_) => Kind::WatchedExec,
-            None if transaction.flushes_scripts => Kind::Barrier,
+            Some(_) => Kind::Alone,
+            None if transaction.flushes_scripts => Kind::Alone,
             None if transaction.by_slot.is_empty() => Kind::First,
-            None if flags.contains(Flags::PUBSUB) => Kind::Barrier,
+            None if flags.contains(Flags::PUBSUB) => Kind::Alone,
             None => Kind::Slots,
         };
         if !self.round.admits(kind) {
             self.modes.transaction = Some(transaction);
             return Planned::Later;
         }
+        self.round.effect = watch.map(|_| Effect::WatchedExec);
         self.round.changes_nodes = transaction.flushes_scripts;
         let flushes =
             if transaction.flushes_scripts { self.flushes_of_other_nodes() } else { Vec::new() };
@@ -250,7 +252,7 @@ impl Planner<'_, '_> {
     ) -> CmdError {
         if call.is_none_or(|call| call.command.route != Route::Exec) {
             if let Some(transaction) = &mut self.modes.transaction {
-                let select = call.map(session_kind).filter(|kind| matches!(kind, Kind::Select(_)));
+                let select = call.map(session_effect).filter(|it| matches!(it, Effect::Select(_)));
                 transaction.select = select.or(transaction.select);
                 transaction.has_failed = true;
             }

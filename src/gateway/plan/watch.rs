@@ -3,7 +3,8 @@
 use super::{Call, Modes, OK, Planned, Planner, owner_of};
 use crate::base::{NodeId, Slot};
 use crate::commands::gateway::CROSS_SLOT;
-use crate::gateway::round::{Kind, Target};
+use crate::gateway::effect::Effect;
+use crate::gateway::round::Target;
 use crate::spec::{CmdError, CmdResult};
 
 /// The client's watched keys.
@@ -42,7 +43,7 @@ impl Planner<'_, '_> {
         }
         match (self.modes.watch.and_then(|it| it.slot), self.slot_of(call)?) {
             (Some(known), Some(next)) if known != next => Err(CROSS_SLOT),
-            (known, next) => Ok(self.relay(call, Kind::Watch, owner_of(known.or(next)))),
+            (known, next) => Ok(self.relay_with(call, Effect::Watch, owner_of(known.or(next)))),
         }
     }
 

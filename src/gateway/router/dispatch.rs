@@ -8,14 +8,15 @@ use std::ops::Range;
 use std::sync::atomic::Ordering;
 
 use super::outcomes::Incident;
-use super::{Closure, HOME, Router};
+use super::{Closure, HOME, Router, Transport};
 use crate::base::{Millis, NodeId};
 use crate::cluster::view::ViewNode;
 use crate::gateway::Context;
+use crate::gateway::effect::Effect;
 use crate::gateway::link::{Hints, Link};
 use crate::gateway::outcome::{Class, Event};
 use crate::gateway::retry::{Cause, Decision, Redirect, Refusal, Retry, Situation};
-use crate::gateway::round::{Kind, Run, State, Target, least};
+use crate::gateway::round::{Run, State, Target, least};
 use crate::script::Sha;
 
 /// The longest wait for an optional part.
@@ -24,7 +25,7 @@ const OPTIONAL_WAIT: Millis = Millis(500);
 /// The scripts that an attempt has sent, each with the index of its link.
 type Supplied = BTreeSet<(usize, Sha)>;
 
-impl<T: Default> Router<T> {
+impl<T: Transport> Router<T> {
     /// Sends up to `count` unsent parts from a range. The redirect applies to the first.
     pub(super) fn dispatch(
         &mut self,
@@ -103,12 +104,10 @@ impl<T: Default> Router<T> {
     /// The index of the link to a node, which is added if there is none.
     #[inline]
     pub(super) fn link_to(&mut self, node: NodeId, now: Millis) -> usize {
-        self.links.iter().position(|link| link.node == node).unwrap_or_else(|| {
+        self.links.position(node).unwrap_or_else(|| {
             let mut link = Link::new(node, now);
             self.lost_trunks.get(&node).into_iter().for_each(|trunks| link.revoke(trunks));
-            self.links.reserve_exact(1);
-            self.links.push(link);
-            self.links.len() - 1
+            self.links.push(link)
         })
     }
 
@@ -161,26 +160,31 @@ impl<T: Default> Router<T> {
                 Millis::ZERO
             },
         };
-        link.send((index, &part.payload), hints, (&self.batch, self.parser.input()));
+        let requests = (&self.batch, self.parser.input());
+        link.send((index, &part.payload), hints, requests, |request| {
+            at == HOME && (cx.pass_home)(request, cx.client, cx.buffers)
+        });
         self.round.set(index, State::Sent);
     }
 
     /// Records that a part has not run.
     #[cold]
     pub(super) fn refuse(&mut self, index: usize, refusal: impl FnOnce() -> Refusal) {
-        match (self.round.parts[index].target, self.round.kind) {
-            (Target::Optional(_), _) | (Target::Node(_), Some(Kind::WatchedExec)) => {
+        match (self.round.parts[index].target, self.round.effect) {
+            (Target::Optional(_), _) | (Target::Node(_), Some(Effect::WatchedExec)) => {
                 return self.round.set(index, State::Skipped);
             }
             // This node can no longer count the replicas of its writes. WAIT still runs on
             // another primary, which provides the reply's format and blocks as WAIT would.
-            (Target::Node(node), Some(Kind::Wait)) => {
+            (Target::Node(node), Some(Effect::Wait)) => {
                 let acks = self.link_of(Some(node)).and_then(|link| link.remote.acks_after_close());
                 self.round.limit_wait(least(acks, self.modes.wait_limit.acks()).unwrap_or(0));
                 self.round.parts[index].target = Target::Any;
             }
             // This node holds the client's subscriptions, so no other node can run the request.
-            (Target::Node(node), Some(Kind::Subscription)) if self.restores_subscriptions() => {
+            (Target::Node(node), Some(Effect::Subscription(_)))
+                if self.restores_subscriptions() =>
+            {
                 return self.confirm(index, Some(node));
             }
             (Target::Node(_), _) => self.close(Closure::PrimaryChanged),
@@ -265,15 +269,12 @@ impl<T: Default> Router<T> {
             return false;
         }
         self.round.has_optional = false;
-        for link in &mut self.links[HOME + 1..] {
+        for link in self.links.iter_mut().skip(HOME + 1) {
             let is_optional =
                 |index: usize| self.round.parts[index].traits.class == Class::Optional;
             let skipped: Vec<_> = link.parts().filter(|&index| is_optional(index)).collect();
             link.give_up(|index| is_optional(index).then_some(Class::Optional));
-            for index in skipped {
-                link.silent_since = since;
-                self.round.set(index, State::Skipped);
-            }
+            skipped.into_iter().for_each(|index| self.round.set(index, State::Skipped));
         }
         self.round.write_replies(&mut self.out);
         true

@@ -7,11 +7,11 @@
 use std::rc::Rc;
 
 use super::outcomes::Incident;
-use super::{Closure, HOME, Router};
+use super::{Closure, HOME, Router, Transport};
 use crate::base::NodeId;
+use crate::gateway::effect::Effect;
 use crate::gateway::outcome::{Class, Event};
 use crate::gateway::retry::{Cause, Refusal};
-use crate::gateway::round::Kind;
 use crate::gateway::{Context, Layout};
 
 /// The most lost trunks to one node that a connection remembers. Each new link revokes them, so
@@ -34,7 +34,7 @@ pub(crate) enum LinkFailure {
     Ended,
 }
 
-impl<T: Default> Router<T> {
+impl<T: Transport> Router<T> {
     /// Records whether the node of the link at this index is silent. The link stays, so that once
     /// the node answers, no new request overtakes one that the router has given up.
     #[cold]
@@ -53,7 +53,7 @@ impl<T: Default> Router<T> {
         let link = &mut self.links[at];
         link.give_up(|it| (!waiting.contains(&it)).then_some(self.round.parts[it].traits.class));
         // The next request undoes a WATCH that runs late.
-        link.watches |= self.round.kind == Some(Kind::Watch) && !parts.is_empty();
+        link.watches |= self.round.effect == Some(Effect::Watch) && !parts.is_empty();
         self.break_stream(at, Closure::LostLink);
     }
 
@@ -138,7 +138,7 @@ impl<T: Default> Router<T> {
     /// Removes a link, except the home session's, and forgets the client's state on its node.
     /// Closes the connection if the client cannot do without that state.
     pub(super) fn drop_link(&mut self, at: usize, closure: Closure) {
-        let link = &mut self.links[at];
+        let link = self.links.unmarked(at);
         let remote = std::mem::take(&mut link.remote);
         // The home session keeps its subscriptions until a restoration ends them.
         link.remote.channels = remote.channels;
@@ -163,41 +163,29 @@ impl<T: Default> Router<T> {
         }
     }
 
-    /// Drops each idle link whose node is a replica, is unknown, or has rejected the client's
-    /// state. A former primary can then shut down without losing a request.
-    pub(super) fn drop_unusable_links(&mut self) {
-        for at in (0..self.links.len()).rev() {
-            let link = &self.links[at];
-            let is_replica = !self.layout.is_primary(link.node)
-                && self.layout.node(link.node).is_none_or(|node| node.is_replica);
-            if (is_replica || link.is_rejected()) && !(link.has_parts() || link.has_late_write()) {
-                self.drop_link(at, Closure::PrimaryChanged);
-            }
+    /// Drops an idle link whose node is a replica, is unknown, or has rejected the client's state.
+    /// A former primary can then shut down without losing a request.
+    #[inline]
+    pub(super) fn drop_if_unusable(&mut self, at: usize) {
+        let link = &self.links[at];
+        let is_replica = !self.layout.is_primary(link.node)
+            && self.layout.node(link.node).is_none_or(|node| node.is_replica);
+        if (is_replica || link.is_rejected()) && !(link.has_parts() || link.has_late_write()) {
+            self.drop_link(at, Closure::PrimaryChanged);
         }
     }
 
     /// Adopts a newer layout for the following attempts, and gives up the links to the nodes that
-    /// it suspects. The driver must have given up their trunks. `loss` describes the end of an open
-    /// link, and is `None` for one whose requests cannot have reached its node.
+    /// it suspects. The driver must have given up their trunks.
     #[cold]
-    pub fn adopt(
-        &mut self,
-        layout: Rc<Layout>,
-        cx: &Context<'_>,
-        loss: impl Fn(&T) -> Option<LinkFailure>,
-    ) {
-        self.behind_stream(|router| router.change_layout(layout, cx, loss));
+    pub fn adopt(&mut self, layout: Rc<Layout>, cx: &Context<'_>) {
+        self.behind_stream(|router| router.change_layout(layout, cx));
     }
 
-    fn change_layout(
-        &mut self,
-        layout: Rc<Layout>,
-        cx: &Context<'_>,
-        loss: impl Fn(&T) -> Option<LinkFailure>,
-    ) {
+    fn change_layout(&mut self, layout: Rc<Layout>, cx: &Context<'_>) {
         for at in (HOME + 1..self.links.len()).rev() {
             if layout.reachable(self.links[at].node).is_none() {
-                let failure = loss(&self.links[at].transport).unwrap_or_else(|| {
+                let failure = self.links[at].transport.loss().unwrap_or_else(|| {
                     LinkFailure::Unreachable("the node is marked as failing".to_owned())
                 });
                 self.fail_link(at, &failure, cx);
@@ -209,6 +197,7 @@ impl<T: Default> Router<T> {
         self.restoration.request();
         self.failing_since.retain(|&node, _| self.layout.is_serving(node));
         self.lost_trunks.retain(|&node, _| self.layout.node(node).is_some());
-        self.drop_unusable_links();
+        self.links.mark_all();
+        (0..self.links.len()).rev().for_each(|at| self.drop_if_unusable(at));
     }
 }

@@ -4,11 +4,11 @@
 //! router takes and discards them, and repeats the reads one at a time, each once its driver has a
 //! grant for it. A long pipeline then keeps no grant for long.
 
-use super::Router;
+use super::{Router, Transport};
 use crate::gateway::Context;
 use crate::gateway::round::Run;
 
-impl<T: Default> Router<T> {
+impl<T: Transport> Router<T> {
     /// Starts to discard and count the round's replies. Returns false if they cannot be repeated.
     #[cold]
     pub fn measure(&mut self) -> bool {

@@ -1,7 +1,7 @@
 //! The router: the state machine of one gateway connection.
 //!
 //! Its driver feeds it the client's bytes, the nodes' bytes and new layouts, calls
-//! [`Router::advance`], and sends what is in [`Router::out`] and in each link's output.
+//! [`Router::advance`], and sends what is in [`Router::out`] and in each changed link's output.
 
 mod dispatch;
 mod losses;
@@ -21,7 +21,9 @@ use std::rc::Rc;
 pub(crate) use self::losses::LinkFailure;
 use self::restore::Restoration;
 use self::stream::{Stream, UNLIMITED};
+use super::effect::Effect;
 use super::link::{Link, Remote};
+use super::links::Links;
 use super::plan::{ClientId, Modes, Planned, Planner};
 use super::retry::Retry;
 use super::round::{Kind, Round, Run, Target, least};
@@ -69,12 +71,23 @@ pub(crate) enum Next {
     CloseIfBlocked,
 }
 
-/// The state of one gateway connection. `T` is the driver's state for a link.
+/// The driver's state for a link.
+pub(crate) trait Transport: Default {
+    /// The failure with which the link ends if its node is given up. `None` if its requests cannot
+    /// have reached the node.
+    fn loss(&self) -> Option<LinkFailure>;
+
+    /// `None` if the node has sent something lately. Otherwise asks it for an answer, and returns
+    /// since when that is awaited. The driver calls [`Router::advance`] once it arrives.
+    fn probe(&self, now: Millis) -> Option<Millis>;
+}
+
+/// The state of one gateway connection.
 pub(crate) struct Router<T> {
     pub parser: Parser,
     /// The output for the client.
     pub out: Encoder,
-    pub links: Vec<Link<T>>,
+    pub links: Links<T>,
     layout: Rc<Layout>,
     /// The `slots_version` of the layout that the latest attempt has used.
     attempt_version: u64,
@@ -117,12 +130,12 @@ pub(crate) struct Router<T> {
     closure: Option<Closure>,
 }
 
-impl<T: Default> Router<T> {
+impl<T: Transport> Router<T> {
     pub fn new(layout: Rc<Layout>, outages: Rc<RefCell<Outages>>, client: &Client) -> Router<T> {
         Router {
             parser: Parser::new(),
             out: Encoder::default(),
-            links: vec![Link::new(layout.view.my_id(), Millis::ZERO)],
+            links: Links::new(Link::new(layout.view.my_id(), Millis::ZERO)),
             attempt_version: layout.slots_version,
             layout,
             outages,
@@ -166,7 +179,7 @@ impl<T: Default> Router<T> {
 
     /// Whether a blocking request is in progress, which may wait until the client's own timeout.
     pub fn is_blocked(&self) -> bool {
-        matches!(self.round.kind, Some(Kind::Blocking | Kind::Wait))
+        self.round.kind == Some(Kind::Blocking)
     }
 
     /// Whether more replies are about to follow. The driver then delays its write to the client, to
@@ -258,10 +271,9 @@ impl<T: Default> Router<T> {
 
     /// The bytes of requests that the router keeps.
     pub fn input_bytes(&self) -> usize {
-        let unsent: usize = self.links.iter().map(|link| link.out.heap_bytes()).sum();
         let subscribed = self.modes.subscriptions.as_ref().map_or(0, |it| it.bytes());
         let kept = self.modes.queued_bytes() + self.round.request_bytes + subscribed;
-        self.parser.capacity() + kept + unsent
+        self.parser.capacity() + kept + self.links.unsent_bytes()
     }
 
     /// The bytes that the client has sent of its unanswered requests, without the copies.
@@ -334,7 +346,7 @@ impl<T: Default> Router<T> {
             return false;
         }
         let Router { links, batch, parser, layout, modes, round, .. } = self;
-        *round = Round::new((batch.len() - self.planned).min(64), cx.now);
+        round.begin(cx.now, cx.rounds);
         let nodes_with = &|has: fn(Remote) -> bool| {
             links
                 .iter()
@@ -392,18 +404,20 @@ impl<T: Default> Router<T> {
     }
 
     fn end_round(&mut self, cx: &mut Context<'_>) {
-        self.note_answer_of_first();
         let round = std::mem::take(&mut self.round);
-        self.links.iter_mut().for_each(Link::end_round);
         if round.is_full() {
             self.apply_effects(&round, cx);
         }
+        round.recycle(cx.rounds);
         if std::mem::take(&mut self.is_cache_stale) {
             self.invalidate_all();
         }
         self.retry = None;
         self.restoration.note_end_of_round();
-        self.drop_unusable_links();
+        for at in self.links.take_used() {
+            self.links.unmarked(at).end_round();
+            self.drop_if_unusable(at);
+        }
     }
 
     /// Applies what a finished request has changed in the connection's state.
@@ -424,21 +438,21 @@ impl<T: Default> Router<T> {
         }
         self.change_subscriptions(round, cx);
         let client = &mut *cx.client;
-        match round.kind {
-            Some(Kind::Spread) => self.restoration.request(),
-            Some(Kind::Wait) => self.modes.wait_limit.note_wait(),
+        match round.effect {
+            Some(Effect::Spread) => self.restoration.request(),
+            Some(Effect::Wait) => self.modes.wait_limit.note_wait(),
             // The client has sent requests for another database without waiting for the error. None
             // of them may run in the current database.
-            Some(Kind::Select(database))
+            Some(Effect::Select(database))
                 if database != i64::from(client.db) && self.has_unplanned_input() =>
             {
                 self.close(Closure::Ordinary);
             }
-            Some(Kind::WatchedExec) => self.modes.watch = None,
-            Some(Kind::Session | Kind::Select(_)) => self.follow_session(client),
-            Some(Kind::Reset) => {
+            Some(Effect::WatchedExec) => self.modes.watch = None,
+            Some(Effect::Session | Effect::Select(_)) => self.follow_session(client),
+            Some(Effect::Reset) => {
                 self.modes.reset();
-                for link in &mut self.links {
+                for link in self.links.iter_mut() {
                     let Remote { has_written, acks, .. } = link.remote;
                     link.remote = Remote { has_written, acks, ..Remote::default() };
                 }

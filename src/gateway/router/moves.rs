@@ -1,17 +1,13 @@
 //! Requests that need no particular shard. They prefer the first primary, so that clients normally
 //! see one node's subscribers, clock and clients. They move only if they have not run.
 
-use super::{HOME, Router};
+use super::{HOME, Router, Transport};
 use crate::base::{Millis, NodeId};
 use crate::cluster::view::ViewNode;
 use crate::gateway::Context;
 use crate::gateway::round::Target;
 
-/// After this time without an answer, the first primary must answer a probe before it gets requests
-/// that could move. Once a hung node has them, they no longer can.
-const SILENCE_MAX: Millis = Millis(200);
-
-impl<T: Default> Router<T> {
+impl<T: Transport> Router<T> {
     /// The nodes that the round has not passed over: the live primaries, then the gateway's own.
     fn candidates(&self) -> impl Iterator<Item = NodeId> {
         let primaries = self.layout.live.iter().map(|primary| primary.0);
@@ -34,10 +30,11 @@ impl<T: Default> Router<T> {
         has_other
     }
 
-    /// Makes the round's first attempt, unless it must wait for a probe. Returns whether it did.
+    /// Makes the round's first attempt, unless it must wait for a quiet node. Returns whether it
+    /// did.
     #[inline]
     pub(super) fn first_attempt(&mut self, cx: &mut Context<'_>) -> bool {
-        if self.may_move_round() {
+        if self.round.parts.iter().all(|part| part.target == Target::Any) {
             self.round.probe_end = self.probe(cx);
             if self.round.probe_end.is_some() {
                 return false;
@@ -47,36 +44,13 @@ impl<T: Default> Router<T> {
         true
     }
 
-    #[inline]
-    fn may_move_round(&self) -> bool {
-        let parts = &self.round.parts;
-        !parts.is_empty() && parts.iter().all(|part| part.target == Target::Any)
-    }
-
-    /// Probes the first primary if it has been silent, and passes it over if it stays so. Returns
-    /// the end of the wait for its answer. The trunk does the same for a new link.
+    /// Makes a quiet node answer before it gets requests that could move: once a hung node has
+    /// them, they no longer can. Returns the end of that wait, after which the round passes the
+    /// node over.
     fn probe(&mut self, cx: &Context<'_>) -> Option<Millis> {
-        let node = self.any_node()?.id;
-        let link =
-            self.links[HOME + 1..].iter_mut().find(|link| link.node == node && !link.is_silent)?;
-        if !link.is_late() {
-            let silence = cx.now.since(self.outages.borrow().first_heard_at);
-            if silence < SILENCE_MAX || self.round.probe_end.is_some() {
-                return None;
-            }
-            link.probe(cx.now);
-        }
-        // The clock may have been set back.
-        link.silent_since = link.silent_since.min(cx.now);
-        let end = link.silent_since + cx.settings.outage_timeout();
+        let node = self.any_node().filter(|_| !self.round.parts.is_empty())?.id;
+        let link = self.links.remote().iter().find(|link| link.node == node && !link.is_silent)?;
+        let end = link.transport.probe(cx.now)? + cx.settings.outage_timeout();
         (cx.now < end || !self.pass_over(node)).then_some(end)
-    }
-
-    /// Spares the worker's next rounds a probe, if the first primary has answered this one.
-    #[inline]
-    pub(super) fn note_answer_of_first(&self) {
-        if self.may_move_round() && self.round.passed_over.is_empty() {
-            self.outages.borrow_mut().first_heard_at = self.round.began;
-        }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use super::{Closure, Router};
+use super::{Closure, Router, Transport};
 use crate::base::NodeId;
 use crate::gateway::Context;
 use crate::gateway::merge::NO_EFFECT;
@@ -20,7 +20,7 @@ pub(super) struct Incident<'a> {
     pub refusal: &'a Refusal,
 }
 
-impl<T: Default> Router<T> {
+impl<T: Transport> Router<T> {
     /// Gives each part its outcome. Returns the parts that still wait for their node.
     #[cold]
     pub(super) fn settle(&mut self, cx: &Context<'_>, incident: &Incident<'_>) -> Vec<usize> {
@@ -89,7 +89,7 @@ impl<T: Default> Router<T> {
             return;
         }
         self.burst_has_effect = true;
-        let link = self.links.iter_mut().find(|link| Some(link.node) == incident.node);
+        let link = self.links.find_mut(incident.node);
         if let Some(link) =
             link.filter(|_| parts.iter().any(|&it| self.round.parts[it].traits.may_write))
         {

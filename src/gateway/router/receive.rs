@@ -1,26 +1,26 @@
 //! The router's handling of the frames that nodes send.
 
 use super::stream::UNLIMITED;
-use super::{Closure, HOME, Router};
+use super::{Closure, HOME, Router, Transport};
 use crate::base::Millis;
 use crate::commands::gateway::fence::{is_busy, is_retryable};
 use crate::commands::gateway::ids::FOREIGN;
+use crate::gateway::effect::Effect;
 use crate::gateway::link::Event;
 use crate::gateway::plan::ClientId;
 use crate::gateway::pushes::{self, Push};
 use crate::gateway::reply::ABORTED;
 use crate::gateway::retry::{Cause, Refusal};
-use crate::gateway::round::{Kind, Payload, State, Target};
+use crate::gateway::round::{Payload, State, Target};
 use crate::resp::Proto;
 use crate::resp::scanner::{self, Malformed};
 
-impl<T: Default> Router<T> {
+impl<T: Transport> Router<T> {
     /// Takes bytes from the node of the link at this index.
     ///
     /// # Errors
     /// If the link is unusable. The driver must then report [`super::LinkFailure::Ended`].
     pub fn receive(&mut self, at: usize, bytes: &[u8], now: Millis) -> Result<(), Malformed> {
-        self.links[at].silent_since = now;
         let buffers_all = self.portion == UNLIMITED
             && self.stream.is_none()
             && self.links[at].framer.unbuffered.is_none();
@@ -83,19 +83,19 @@ impl<T: Default> Router<T> {
             return self.relay_lack_of_replicas(index, reply);
         }
         self.burst_has_effect |= part.traits.class.has_effect();
-        match self.round.kind.filter(|_| reply.first() != Some(&b'-')) {
-            Some(Kind::Watch) => {
+        match self.round.effect.filter(|_| reply.first() != Some(&b'-')) {
+            Some(Effect::Watch) => {
                 link.watches = true;
                 self.modes.add_watch(part.target, link.node);
             }
-            Some(Kind::WatchedExec) => link.watches = false,
-            Some(Kind::Subscription) => self.on_changed(at, index),
-            Some(Kind::Tracking) => {
+            Some(Effect::WatchedExec) => link.watches = false,
+            Some(Effect::Subscription(_)) => self.on_changed(at, index),
+            Some(Effect::Tracking) => {
                 self.on_tracking_accepted(at);
                 // The next round sends the OK.
                 reply = b"";
             }
-            Some(Kind::ClientId) => {
+            Some(Effect::ClientId) => {
                 // A node of release 0.3.0 does not mark its IDs itself.
                 let mark = if self.layout.is_first(link.node) { 0 } else { FOREIGN as i64 };
                 self.modes.id = scanner::integer(reply).map(|it| ClientId { number: it | mark });
@@ -192,7 +192,7 @@ impl<T: Default> Router<T> {
         if let Some(deferred) = &mut self.deferred {
             deferred.extend_from_slice(start);
             deferred.extend_from_slice(body);
-        } else if !(self.round.kind == Some(Kind::Reset) && self.round.is_done()) {
+        } else if !(self.round.effect == Some(Effect::Reset) && self.round.is_done()) {
             self.round.push(link.answered, &[start, body], &mut self.out);
         }
     }

@@ -1,7 +1,7 @@
 //! Restoration: brings the links to the client's tracking options and subscriptions, after a
 //! request, a lost link or a new layout has made them differ.
 
-use super::Router;
+use super::{Router, Transport};
 use crate::base::Millis;
 use crate::gateway::Context;
 
@@ -45,7 +45,7 @@ impl Restoration {
     }
 }
 
-impl<T: Default> Router<T> {
+impl<T: Transport> Router<T> {
     #[inline]
     pub(super) fn restore_if_due(&mut self, cx: &mut Context<'_>) {
         // A remaining pause above the interval means that the clock was set back.

@@ -3,10 +3,10 @@
 //! While a frame streams, the router reads no other link and starts nothing. Output that a failure
 //! or a new layout causes meanwhile waits for the frame's end.
 
-use super::{Closure, Router};
+use super::{Closure, Router, Transport};
 use crate::base::Millis;
+use crate::gateway::effect::Effect;
 use crate::gateway::pushes::{self, Push};
-use crate::gateway::round::Kind;
 use crate::resp::scanner::Malformed;
 use crate::resp::{Encoder, Proto};
 
@@ -31,7 +31,7 @@ enum Handling {
     Discard,
 }
 
-impl<T: Default> Router<T> {
+impl<T: Transport> Router<T> {
     /// Sets the number of bytes from which the router avoids holding a frame, or replies that are
     /// not due yet. `usize::MAX` turns cut-through off. A frame that streams already continues.
     #[inline]
@@ -50,7 +50,6 @@ impl<T: Default> Router<T> {
     /// against its node. The driver calls this before [`Router::advance`].
     #[cold]
     pub fn leave_unread(&mut self, at: usize, now: Millis) {
-        self.links[at].silent_since = now;
         if self.links[at].has_parts() {
             self.round.optional_since = now;
         }
@@ -83,7 +82,7 @@ impl<T: Default> Router<T> {
 
     /// Whether the link's next message would go straight to the client.
     fn is_push_next(&self, at: usize) -> bool {
-        !matches!(self.round.kind, Some(Kind::Subscription | Kind::Reset))
+        !matches!(self.round.effect, Some(Effect::Subscription(_) | Effect::Reset))
             && self.links[at].answered.is_none_or(|request| self.round.is_written(request))
     }
 
@@ -103,7 +102,7 @@ impl<T: Default> Router<T> {
                     return Handling::Discard;
                 }
                 // The router replaces the reply to CLIENT TRACKING.
-                self.round.is_relayed_next(part) && self.round.kind != Some(Kind::Tracking)
+                self.round.is_relayed_next(part) && self.round.effect != Some(Effect::Tracking)
             }
             _ => return Handling::Buffer,
         };

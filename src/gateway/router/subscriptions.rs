@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use super::restore::Remainder;
-use super::{Closure, Router};
+use super::{Closure, Router, Transport};
 use crate::base::{Millis, NodeId, Slot};
 use crate::gateway::Context;
 use crate::gateway::link::Remote;
@@ -26,7 +26,7 @@ struct Share {
     shard_channels: usize,
 }
 
-impl<T: Default> Router<T> {
+impl<T: Transport> Router<T> {
     pub(in crate::gateway) fn restores_subscriptions(&self) -> bool {
         self.modes.restores_subscriptions(self.contains_outages, self.out.proto())
     }
@@ -40,7 +40,8 @@ impl<T: Default> Router<T> {
     /// Records that a node has made its part of the round's change.
     pub(super) fn on_changed(&mut self, at: usize, index: usize) {
         self.successes += 1;
-        let has_channels = self.round.change.is_some_and(|it| it.begins && it.kind != ShardChannel);
+        let has_channels =
+            self.round.change().is_some_and(|it| it.begins && it.kind != ShardChannel);
         if let Some(wanted) =
             self.modes.subscriptions.as_mut().filter(|_| has_channels && index == 0)
         {
@@ -52,14 +53,14 @@ impl<T: Default> Router<T> {
     pub(super) fn confirm(&mut self, index: usize, node: Option<NodeId>) {
         self.successes += 1;
         self.round.set(index, State::Skipped);
-        if let Some(link) = self.links.iter_mut().find(|link| Some(link.node) == node) {
+        if let Some(link) = self.links.find_mut(node) {
             link.remote.is_outdated = true;
         }
     }
 
     /// Applies a finished round's change of subscriptions, unless the nodes have rejected it.
     pub(super) fn change_subscriptions(&mut self, round: &Round, cx: &mut Context<'_>) {
-        let Some((change, wanted)) = round.change.zip(self.modes.subscriptions.as_mut()) else {
+        let Some((change, wanted)) = round.change().zip(self.modes.subscriptions.as_mut()) else {
             return;
         };
         match std::mem::take(&mut self.successes) {
@@ -83,7 +84,7 @@ impl<T: Default> Router<T> {
     #[cold]
     pub(super) fn restore_subscriptions(&mut self, cx: &mut Context<'_>) -> Remainder {
         // The end of a round that changes subscriptions requests another restoration.
-        let wanted = self.modes.subscriptions.as_ref().filter(|_| self.round.change.is_none());
+        let wanted = self.modes.subscriptions.as_ref().filter(|_| self.round.change().is_none());
         let Some(wanted) = wanted else { return Remainder::Nothing };
         // The home session has changed this flag if it has restored its own subscriptions.
         cx.client.set(ClientFlags::SUBSCRIBED, !wanted.is_empty());

@@ -5,17 +5,18 @@
 //! the client must drop its cache.
 
 use super::restore::Remainder;
-use super::{Closure, HOME, Router};
+use super::{Closure, HOME, Router, Transport};
 use crate::base::NodeId;
+use crate::gateway::effect::Effect;
 use crate::gateway::plan::OK;
 use crate::gateway::pushes::{self, INVALIDATE_ALL};
 use crate::gateway::reply::Reply;
-use crate::gateway::round::{Kind, Payload, Round, Target, Traits};
+use crate::gateway::round::{Payload, Target, Traits};
 use crate::gateway::tracking::{Mode, Options, Recipient};
 use crate::gateway::{Context, Layout};
 use crate::resp::Proto;
 
-impl<T: Default> Router<T> {
+impl<T: Transport> Router<T> {
     /// Records that a session has accepted the client's CLIENT TRACKING.
     #[cold]
     pub(super) fn on_tracking_accepted(&mut self, at: usize) {
@@ -50,14 +51,14 @@ impl<T: Default> Router<T> {
             self.track_primaries(cx);
         }
         // The reply must follow the start of a broadcast, and the last invalidation.
-        let awaited = self.links[HOME + 1..].iter().filter(|link| match mode {
+        let awaited = self.links.remote().iter().filter(|link| match mode {
             Mode::Off => link.remote.tracks,
             Mode::Broadcast => link.remote.will_track,
             Mode::On | Mode::OptIn | Mode::OptOut => false,
         });
         let parts = awaited.map(|link| (Target::Optional(link.node), Payload::probe()));
-        self.round = Round::new(1, cx.now);
-        self.round.kind = Some(Kind::Spread);
+        self.round.begin(cx.now, cx.rounds);
+        self.round.admits_effect(Effect::Spread);
         self.round.add(Reply::Ready(OK.into()), Traits::default(), parts);
         self.first_attempt(cx);
     }
@@ -106,7 +107,7 @@ impl<T: Default> Router<T> {
     /// Makes the client drop its cache, if a node has begun its broadcast after the client's OK.
     #[cold]
     pub(super) fn on_tracking_began(&mut self) {
-        let is_in_time = self.round.kind == Some(Kind::Spread)
+        let is_in_time = self.round.effect == Some(Effect::Spread)
             && !self.round.is_done()
             && self.modes.gap_since.is_none();
         if self.modes.tracking_mode() == Mode::Broadcast && !is_in_time {
@@ -119,7 +120,9 @@ impl<T: Default> Router<T> {
     #[cold]
     pub(super) fn restore_tracking(&mut self, cx: &Context<'_>) -> Remainder {
         // The end of that round requests another restoration.
-        if self.modes.tracking_mode() != Mode::Broadcast || self.round.kind == Some(Kind::Spread) {
+        if self.modes.tracking_mode() != Mode::Broadcast
+            || self.round.effect == Some(Effect::Spread)
+        {
             return Remainder::Nothing;
         }
         let untracked = self.untracked();

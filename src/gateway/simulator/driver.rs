@@ -12,7 +12,7 @@ use bytes::{Buf, BytesMut};
 
 use super::client::{Client, LARGE};
 use super::cluster::{Health, NODES};
-use super::wire::{SharedWire, Wire, portion};
+use super::wire::{SharedWire, Wire, portion, tick_of};
 use super::world::{Environment, Flaw};
 use crate::acl::User;
 use crate::base::Millis;
@@ -20,7 +20,7 @@ use crate::cluster::ClusterView;
 use crate::commands::Table;
 use crate::gateway::router::HELD_MAX;
 use crate::gateway::trunk::{End, LinkId, silence};
-use crate::gateway::{Context, HOME, Layout, LinkFailure, Next, Outages, Router};
+use crate::gateway::{self, Context, HOME, Layout, LinkFailure, Next, Outages, RoundPool, Router};
 use crate::resp::{BufferPool, Proto};
 use crate::state::clients::client::Origin;
 use crate::state::{self, ClientShared, Server};
@@ -118,14 +118,15 @@ impl Gateway {
             _ => {
                 env.trunks_opened += 1;
                 let name = (!is_private).then_some(env.trunks_opened);
-                let wire = Rc::new(RefCell::new(Wire::new(self.node, node, name)));
+                let wire = Rc::new(RefCell::new(Wire::new(self.node, node, name, env.now)));
                 env.wires.push(Rc::clone(&wire));
                 self.trunks.insert(node, Rc::clone(&wire));
                 wire
             }
         };
         let id = wire.borrow_mut().gateway_end.open(login.as_bytes());
-        Ok(Some(OpenLink { wire, id, unread: BytesMut::new(), unsent: BytesMut::new() }))
+        let [unread, unsent] = [(); 2].map(|()| BytesMut::new());
+        Ok(Some(OpenLink { wire, id, unread, unsent, is_awaited: false }))
     }
 }
 
@@ -134,6 +135,7 @@ struct OpenLink {
     id: LinkId,
     unread: BytesMut,
     unsent: BytesMut,
+    is_awaited: bool,
 }
 
 impl OpenLink {
@@ -155,6 +157,17 @@ enum Transport {
     /// The link fails at this time unless its node answers.
     Opening(Millis),
     Open(OpenLink),
+}
+
+impl gateway::Transport for Transport {
+    fn loss(&self) -> Option<LinkFailure> {
+        if let Transport::Open(link) = self { Some(link.loss()) } else { None }
+    }
+
+    fn probe(&self, now: Millis) -> Option<Millis> {
+        let Transport::Open(link) = self else { return None };
+        link.wire.borrow_mut().gateway_end.ask_if_quiet(link.id, tick_of(now), now.0).map(Millis)
+    }
 }
 
 /// Whether the visit of a link has made progress, or else the link's failure.
@@ -182,6 +195,11 @@ pub struct Connection {
     pub has_excuse: bool,
     home: state::Client,
     router: Router<Transport>,
+    rounds: RoundPool,
+    /// Something has happened for which a real driver would advance the router.
+    has_event: bool,
+    /// [`Environment::answers`] at the latest turn.
+    answers: u64,
     /// The gateway's number of retries when the router was last idle.
     retries_before: u64,
 }
@@ -200,6 +218,9 @@ impl Connection {
             has_excuse: false,
             router: Router::new(Rc::clone(&gateway.layout), Rc::clone(&gateway.outages), &home),
             home,
+            rounds: RoundPool::default(),
+            has_event: false,
+            answers: 0,
             retries_before: 0,
         }
     }
@@ -232,20 +253,22 @@ impl Connection {
         let whole = pipeline.filter(|_| self.client.unsent.is_empty());
         env.checker.pipelines.extend(whole.map(|numbers| (self.client.id, numbers)));
         if !Rc::ptr_eq(&gateway.layout, self.router.layout()) {
-            let loss = |transport: &Transport| match transport {
-                Transport::Open(link) => Some(link.loss()),
-                Transport::None | Transport::Opening(_) => None,
-            };
             let layout = Rc::clone(&gateway.layout);
-            self.with_router(gateway, env, |router, cx| router.adopt(layout, cx, loss));
+            self.with_router(gateway, env, |router, cx| router.adopt(layout, cx));
+            self.has_event = true;
         }
         let mut has_progressed = len > 0;
         if self.router.measured().is_some() && (!env.is_disturbed || env.rng.chance(0.5)) {
             self.router.repeat();
+            self.has_event = true;
         }
-        has_progressed |= self.each_link(gateway, env, Connection::read);
+        let all = (HOME..self.router.links.len()).rev();
+        has_progressed |= self.each_link(all, gateway, env, Connection::read);
+        self.has_event |= has_progressed;
         self.advance(gateway, env);
-        has_progressed |= self.each_link(gateway, env, Connection::write);
+        let changed = self.router.links.take_changed();
+        has_progressed |= self.each_link(changed, gateway, env, Connection::write);
+        self.check_unchanged_links();
         has_progressed |= !self.router.out.is_empty();
         self.router.out.drain(|bytes| self.client.receive(bytes, &mut env.checker));
         let held = self.router.held_bytes();
@@ -273,7 +296,36 @@ impl Connection {
                 self.home.become_user(Arc::new(user));
             }
         }
+        let answers = env.answers;
+        let deadline = self.router.deadline().filter(|_| env.flaw != Some(Flaw::TimersAreIgnored));
+        let has_event = std::mem::take(&mut self.has_event)
+            | (std::mem::replace(&mut self.answers, answers) != answers)
+            | deadline.is_some_and(|it| it <= env.now);
+        let before = self.visible_state();
         self.with_router(gateway, env, |router, cx| while router.advance(cx) {});
+        assert!(
+            has_event || self.visible_state() == before,
+            "the router had work without an event"
+        );
+    }
+
+    fn visible_state(&self) -> impl PartialEq + use<> {
+        let requests: Vec<_> = self.router.links.iter().map(|link| link.out.len()).collect();
+        (requests, self.router.out.len(), self.router.next(false))
+    }
+
+    /// Checks that the driver has had to visit no link besides the changed ones.
+    fn check_unchanged_links(&mut self) {
+        let changed: Vec<_> = self.router.links.take_changed().collect();
+        for (at, link) in self.router.links.iter().enumerate().filter(|it| !changed.contains(&it.0))
+        {
+            let is_current = match &link.transport {
+                Transport::Open(open) => open.is_awaited == self.router.awaits_prompt_reply(at),
+                Transport::None | Transport::Opening(_) => at == HOME,
+            };
+            assert!(is_current && link.out.is_empty(), "a link had work without an event");
+        }
+        changed.into_iter().for_each(|at| self.router.links.keep_changed(at));
     }
 
     fn with_router(
@@ -289,7 +341,9 @@ impl Connection {
             settings: &env.settings,
             table: Table::get(),
             client: &mut self.home,
+            pass_home: &mut |_, _, _| false,
             buffers: &mut BufferPool::default(),
+            rounds: &mut self.rounds,
             rng: &mut env.rng,
             now: env.now,
         };
@@ -298,15 +352,16 @@ impl Connection {
         self.has_excuse |= is_exposed && was_open && self.router.is_closing();
     }
 
-    /// Visits each link, and reports its failure. Returns whether a visit has made progress.
+    /// Visits some links, and reports their failures. Returns whether a visit has made progress.
     fn each_link(
         &mut self,
+        indexes: impl Iterator<Item = usize>,
         gateway: &mut Gateway,
         env: &mut Environment,
         visit: impl Fn(&mut Self, usize, &mut Gateway, &mut Environment) -> Visited,
     ) -> bool {
         let mut has_progressed = false;
-        for at in (HOME..self.router.links.len()).rev() {
+        for at in indexes {
             has_progressed |= visit(self, at, gateway, env).unwrap_or_else(|failure| {
                 let failure = match (failure, env.flaw) {
                     (LinkFailure::Lost { .. }, Some(Flaw::LostRequestsAreRetried)) => {
@@ -315,6 +370,7 @@ impl Connection {
                     (failure, _) => failure,
                 };
                 self.with_router(gateway, env, |router, cx| router.fail(at, &failure, cx));
+                self.has_event = true;
                 if env.flaw == Some(Flaw::RestorationsAreConfirmed) {
                     self.router.out.raw(b">1\r\n$9\r\nsubscribe\r\n");
                 }
@@ -339,14 +395,15 @@ impl Connection {
         }
         // The memory account has no room for a merged reply.
         if self.router.held_bytes() > 0 && env.rng.chance(0.1) {
-            self.router.measure();
+            self.has_event |= self.router.measure();
         }
         // The client's socket is full in this turn.
         if env.is_disturbed && self.router.would_hold(at) && env.rng.chance(0.3) {
             self.router.leave_unread(at, env.now);
             return Ok(false);
         }
-        let Transport::Open(link) = &mut self.router.links[at].transport else { return Ok(false) };
+        let transport = &mut self.router.links.unmarked(at).transport;
+        let Transport::Open(link) = transport else { return Ok(false) };
         if link.unread.is_empty() {
             let read = link.wire.borrow_mut().gateway_end.read(link.id, Waker::noop());
             match read {
@@ -386,8 +443,22 @@ impl Connection {
         gateway: &mut Gateway,
         env: &mut Environment,
     ) -> Result<bool, LinkFailure> {
+        let written = self.write_link(at, gateway, env);
+        if !matches!(&self.router.links[at].transport, Transport::Open(it) if it.unsent.is_empty())
+        {
+            self.router.links.keep_changed(at);
+        }
+        written
+    }
+
+    fn write_link(
+        &mut self,
+        at: usize,
+        gateway: &mut Gateway,
+        env: &mut Environment,
+    ) -> Result<bool, LinkFailure> {
         let is_awaited = self.router.awaits_prompt_reply(at);
-        let link = &mut self.router.links[at];
+        let link = self.router.links.unmarked(at);
         if let Transport::None = link.transport {
             let left = gateway.outages.borrow().time_left(Some(link.node), &env.settings, env.now);
             link.transport = Transport::Opening(env.now + left);
@@ -403,6 +474,7 @@ impl Connection {
         }
         let Transport::Open(open) = &mut link.transport else { return Ok(false) };
         open.wire.borrow_mut().gateway_end.set_awaited(open.id, is_awaited);
+        open.is_awaited = is_awaited;
         link.out.drain(|bytes| open.unsent.extend_from_slice(bytes));
         if open.unsent.is_empty() {
             return Ok(false);

@@ -80,6 +80,7 @@ fn each_flaw_is_found_by_its_checker() {
         (Flaw::OutagesAreNotContained, CONTAINED, 0, "repeated after LOADING"),
         (Flaw::RestorationsAreConfirmed, CONTAINED, 0, "was not requested"),
         (Flaw::MessagesAreSkipped, PLANNED, 0, "after a gap"),
+        (Flaw::TimersAreIgnored, PLANNED, 0, "without an event"),
     ];
     for (flaw, scenario, first_seed, expected) in flaws {
         let found = (first_seed..first_seed + 300).find(|&seed| {

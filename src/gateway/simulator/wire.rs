@@ -13,8 +13,8 @@ use bytes::{Buf, BytesMut};
 use super::cluster::Health;
 use super::session::Session;
 use super::world::Environment;
-use crate::base::Rng;
-use crate::gateway::trunk::{LinkId, Side, Trunk};
+use crate::base::{Millis, Rng};
+use crate::gateway::trunk::{LinkId, Side, Trunk, silence};
 
 /// A session with more unsent output than this runs no request.
 const BACKLOG_MAX: usize = 64 * 1024;
@@ -45,6 +45,10 @@ pub fn portion(len: usize, rng: &mut Rng) -> usize {
     }
 }
 
+pub fn tick_of(now: Millis) -> u64 {
+    now.0 / silence::TICK.as_millis() as u64
+}
+
 fn carry(from: &mut Trunk, to: &mut Trunk, rng: &mut Rng) -> bool {
     let len = portion(from.output().len(), rng);
     assert_eq!(to.receive(&from.output()[..len]), Ok(()));
@@ -53,9 +57,10 @@ fn carry(from: &mut Trunk, to: &mut Trunk, rng: &mut Rng) -> bool {
 }
 
 impl Wire {
-    pub fn new(from: usize, node: usize, name: Option<i64>) -> Wire {
+    pub fn new(from: usize, node: usize, name: Option<i64>, now: Millis) -> Wire {
         let mut gateway_end = Trunk::new(Side::Gateway);
         gateway_end.name = name;
+        gateway_end.note_input(tick_of(now));
         Wire {
             from,
             node,
@@ -95,7 +100,10 @@ impl Wire {
         }
         if !self.gateway_end.is_lost() {
             has_progressed |= carry(&mut self.gateway_end, &mut self.node_end, &mut env.rng);
-            has_progressed |= carry(&mut self.node_end, &mut self.gateway_end, &mut env.rng);
+            if carry(&mut self.node_end, &mut self.gateway_end, &mut env.rng) {
+                env.answers += u64::from(self.gateway_end.note_input(tick_of(env.now)));
+                has_progressed = true;
+            }
         }
         has_progressed |= self.in_transit.is_some();
         if let Some(bytes) = self.in_transit.take_if(|_| env.rng.chance(0.1)) {

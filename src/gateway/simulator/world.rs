@@ -42,6 +42,7 @@ pub enum Flaw {
     OutagesAreNotContained,
     RestorationsAreConfirmed,
     MessagesAreSkipped,
+    TimersAreIgnored,
 }
 
 /// The conditions of a run.
@@ -94,6 +95,8 @@ pub struct Environment {
     pub cluster: Cluster,
     pub wires: Vec<SharedWire>,
     pub trunks_opened: i64,
+    /// The number of times that a quiet node has answered, which wakes the links that have asked.
+    pub answers: u64,
     /// The names of the revoked trunks.
     pub revoked: BTreeSet<i64>,
     pub checker: Checker,
@@ -143,6 +146,7 @@ impl<'a> World<'a> {
             cluster,
             wires,
             trunks_opened: 0,
+            answers: 0,
             revoked: BTreeSet::new(),
             checker,
             settings,

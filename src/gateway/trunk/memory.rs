@@ -25,9 +25,7 @@ impl Trunk {
         self.send_heartbeat();
         // These links would get no further data, and so never return their credit.
         for (&id, link) in &mut self.links {
-            if link.unread.is_empty() && link.uncredited >= window / 2 && link.end.is_none() {
-                self.output.begin(Kind::Credit, id, std::mem::take(&mut link.uncredited));
-            }
+            link.return_credit(id, window, &mut self.output);
         }
     }
 

@@ -16,8 +16,10 @@ pub mod silence;
 #[cfg(test)]
 mod tests;
 
+use std::cell::RefCell;
 use std::collections::{HashMap, VecDeque};
 use std::io::IoSlice;
+use std::rc::{Rc, Weak};
 use std::task::{Poll, Waker};
 
 use self::frame::{Decoder, Header, Kind};
@@ -59,6 +61,15 @@ pub enum End {
     Refused(Box<[u8]>),
 }
 
+/// The owner of a link, which can handle bytes as they arrive. That saves a copy and a wake-up.
+pub trait Reader {
+    /// Handles the link's next bytes, and may use the trunk for that. Returns false to leave them
+    /// for [`Trunk::read`].
+    fn take(&self, trunk: &RefCell<Trunk>, id: LinkId, bytes: &[u8]) -> bool;
+}
+
+type Loan = Option<Rc<dyn Reader>>;
+
 /// A link's place among those that want to write while the output is full.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Turn {
@@ -80,6 +91,8 @@ struct Link {
     has_received: bool,
     is_abandoned: bool,
     is_awaited: bool,
+    is_asking: bool,
+    reader: Option<Weak<dyn Reader>>,
     waker: Waker,
 }
 
@@ -94,7 +107,24 @@ impl Link {
             has_received: false,
             is_abandoned: false,
             is_awaited: false,
+            is_asking: false,
+            reader: None,
             waker: Waker::noop().clone(),
+        }
+    }
+
+    /// Adds unread bytes, and returns the growth of their capacity.
+    fn keep(&mut self, bytes: &[u8]) -> usize {
+        let before = self.unread.capacity();
+        self.unread.extend_from_slice(bytes);
+        self.unread.capacity() - before
+    }
+
+    /// Gives the peer its credit back, if the reader has taken at least half a window.
+    #[inline]
+    fn return_credit(&mut self, id: LinkId, window: usize, output: &mut Output) {
+        if self.uncredited >= window / 2 && self.unread.is_empty() && self.end.is_none() {
+            output.begin(Kind::Credit, id, std::mem::take(&mut self.uncredited));
         }
     }
 }
@@ -194,30 +224,56 @@ impl Trunk {
 
 /// The methods for the driver of the socket.
 impl Trunk {
-    /// Sets the waker that reports new output, and the end of the trunk.
+    /// Begins a turn of the driver, which must end with [`Trunk::advance`]. After that, the waker
+    /// reports new output, and the end of the trunk.
     pub fn set_driver(&mut self, waker: &Waker) {
         self.output.driver.clone_from(waker);
+        self.output.is_due = true;
     }
 
-    /// Takes bytes from the socket.
+    /// Takes bytes from the socket. While `may_lend` allows it, each link's [`Reader`] gets its
+    /// bytes at once.
     ///
     /// # Errors
     /// If the peer has broken the protocol. The driver must then call [`Trunk::lose`].
-    pub fn receive(&mut self, bytes: &[u8]) -> Result<(), Violation> {
-        self.silence.end();
-        let mut decoder = std::mem::take(&mut self.decoder);
-        decoder.feed(bytes, |header, payload| self.on_frame(header, payload))?;
-        self.decoder = decoder;
-        match self.output.bytes.len() > OUTPUT_MAX {
+    #[inline]
+    pub fn deliver(
+        trunk: &RefCell<Trunk>,
+        bytes: &[u8],
+        mut may_lend: impl FnMut() -> bool,
+    ) -> Result<(), Violation> {
+        trunk.borrow_mut().end_silence();
+        let mut decoder = std::mem::take(&mut trunk.borrow_mut().decoder);
+        decoder.feed(bytes, |header, payload| {
+            let Some(reader) = trunk.borrow_mut().on_frame(header, payload)? else { return Ok(()) };
+            let is_taken = may_lend() && reader.take(trunk, header.link, payload);
+            trunk.borrow_mut().end_loan(header.link, if is_taken { &[] } else { payload });
+            Ok(())
+        })?;
+        let mut trunk = trunk.borrow_mut();
+        trunk.decoder = decoder;
+        match trunk.output.bytes.len() > OUTPUT_MAX {
             true => Err(Violation("the peer does not read")),
             false => Ok(()),
         }
     }
 
+    /// [`Trunk::deliver`] for a trunk that is not shared.
+    #[cfg(any(test, fuzzing))]
+    pub fn receive(&mut self, bytes: &[u8]) -> Result<(), Violation> {
+        let trunk = RefCell::new(std::mem::replace(self, Trunk::new(self.side)));
+        let result = Trunk::deliver(&trunk, bytes, || true);
+        *self = trunk.into_inner();
+        result
+    }
+
+    /// Returns the reader to which the payload is lent, until [`Trunk::end_loan`].
     #[inline]
-    fn on_frame(&mut self, header: Header, payload: &[u8]) -> Result<(), Violation> {
+    fn on_frame(&mut self, header: Header, payload: &[u8]) -> Result<Loan, Violation> {
         match (header.kind, self.side) {
-            (Kind::Open, Side::Node) => return self.on_open(header.link, payload),
+            // A reader can give up the trunk between two frames.
+            _ if self.is_lost => {}
+            (Kind::Open, Side::Node) => self.on_open(header.link, payload)?,
             (Kind::Ping, Side::Node) => {
                 self.follow_window(header.link);
                 self.send_heartbeat();
@@ -231,7 +287,7 @@ impl Trunk {
             | (Kind::Refuse, Side::Gateway) => return self.on_link_frame(header, payload),
             _ => return Err(Violation("frame from the wrong side")),
         }
-        Ok(())
+        Ok(None)
     }
 
     fn on_open(&mut self, id: LinkId, login: &[u8]) -> Result<(), Violation> {
@@ -249,21 +305,23 @@ impl Trunk {
     }
 
     #[inline]
-    fn on_link_frame(&mut self, header: Header, payload: &[u8]) -> Result<(), Violation> {
+    fn on_link_frame(&mut self, header: Header, payload: &[u8]) -> Result<Loan, Violation> {
         if !(1..=self.last_id).contains(&header.link) {
             return Err(Violation("link was never opened"));
         }
         self.is_retired |= header.kind == Kind::Refuse && payload.is_empty();
         // The peer may have sent the frame before it learned that this end has closed the link.
-        let Some(link) = self.links.get_mut(&header.link) else { return Ok(()) };
+        let Some(link) = self.links.get_mut(&header.link) else { return Ok(None) };
         match header.kind {
             _ if link.end.is_some() => return Err(Violation("frame after the end of its link")),
             Kind::Data if header.len <= WINDOW - link.uncredited => {
-                self.unread_capacity -= link.unread.capacity();
-                link.unread.extend_from_slice(payload);
-                self.unread_capacity += link.unread.capacity();
                 link.uncredited += header.len;
                 link.has_received = true;
+                let is_next = link.unread.is_empty() && !payload.is_empty();
+                match link.reader.as_ref().filter(|_| is_next).and_then(Weak::upgrade) {
+                    Some(reader) => return Ok(Some(reader)),
+                    None => self.unread_capacity += link.keep(payload),
+                }
             }
             Kind::Credit if header.len <= WINDOW - link.credit => link.credit += header.len,
             Kind::Close => link.end = Some(End::Closed),
@@ -273,7 +331,18 @@ impl Trunk {
             _ => return Err(Violation("window is exceeded")),
         }
         link.waker.wake_by_ref();
-        Ok(())
+        Ok(None)
+    }
+
+    /// Keeps the bytes that a link's reader has `left`. The reader may have closed the link.
+    #[inline]
+    fn end_loan(&mut self, id: LinkId, left: &[u8]) {
+        let Some(link) = self.links.get_mut(&id) else { return };
+        if left.is_empty() {
+            return link.return_credit(id, self.window, &mut self.output);
+        }
+        self.unread_capacity += link.keep(left);
+        link.waker.wake_by_ref();
     }
 
     /// Takes the new links with their logins. The driver must serve or refuse each.
@@ -385,11 +454,17 @@ impl Trunk {
 
 /// The methods for the owner of a link. Its `waker` reports every change of the link.
 impl Trunk {
+    /// Sets the link's reader, and the waker for all that the reader does not take.
+    pub fn attach(&mut self, id: LinkId, reader: Weak<dyn Reader>, waker: &Waker) {
+        let link = self.link(id);
+        link.reader = Some(reader);
+        link.waker.clone_from(waker);
+    }
+
     /// Takes all bytes that have arrived. The owner need not read again before it is woken.
     #[inline]
     pub fn read(&mut self, id: LinkId, waker: &Waker) -> Poll<Result<Vec<u8>, End>> {
-        let window = self.window;
-        let link = self.link(id);
+        let link = self.links.get_mut(&id).expect("the link is open");
         link.waker.clone_from(waker);
         if link.unread.is_empty() {
             return link.end.clone().map_or(Poll::Pending, |end| Poll::Ready(Err(end)));
@@ -398,10 +473,7 @@ impl Trunk {
         if link.end.is_some() {
             waker.wake_by_ref();
         }
-        if link.uncredited >= window / 2 && link.end.is_none() {
-            let credit = std::mem::take(&mut link.uncredited);
-            self.output.begin(Kind::Credit, id, credit);
-        }
+        link.return_credit(id, self.window, &mut self.output);
         self.unread_capacity -= bytes.capacity();
         Poll::Ready(Ok(bytes))
     }

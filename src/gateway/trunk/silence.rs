@@ -3,6 +3,9 @@
 //! A node is *silent* once it has answered neither on the trunk nor on the cluster bus for a number
 //! of ticks, and until it answers on the trunk. Only the ticks that the worker has seen count, so
 //! the worker's own stall is no silence of the node.
+//!
+//! A node is merely *quiet* if it has sent nothing lately. It must answer a probe before it gets a
+//! request that could go elsewhere, because a request that a hung node has received no longer can.
 
 use std::time::Duration;
 
@@ -12,6 +15,8 @@ use super::{LinkId, Trunk};
 pub const TICK: Duration = Duration::from_millis(100);
 /// The first answer on the bus takes up to three ticks to reach a worker.
 const TICKS_MIN: u128 = 4;
+/// A node is quiet after this many ticks without input.
+const QUIET_TICKS: u64 = 2;
 
 #[derive(Debug, Default)]
 pub(super) struct Silence {
@@ -21,17 +26,22 @@ pub(super) struct Silence {
     has_input: bool,
     unanswered_ticks: u32,
     is_silent: bool,
-}
-
-impl Silence {
-    #[inline]
-    pub fn end(&mut self) {
-        self.has_input = true;
-        self.is_silent = false;
-    }
+    /// The number of the tick of the latest input.
+    heard_at: u64,
+    /// The links that wait for a quiet node's answer, and the time at which the first has asked.
+    asking: Vec<LinkId>,
+    asked_at: Option<u64>,
 }
 
 impl Trunk {
+    #[inline]
+    pub(super) fn end_silence(&mut self) {
+        self.silence.has_input = true;
+        if std::mem::take(&mut self.silence.is_silent) {
+            self.links.values().for_each(|link| link.waker.wake_by_ref());
+        }
+    }
+
     /// Records whether a link awaits a reply that a healthy node would send soon.
     pub fn set_awaited(&mut self, id: LinkId, is_awaited: bool) {
         let was_awaited = std::mem::replace(&mut self.link(id).is_awaited, is_awaited);
@@ -47,6 +57,41 @@ impl Trunk {
     #[inline]
     pub fn is_silent(&self) -> bool {
         self.silence.is_silent
+    }
+
+    /// Records that the node is heard at this tick. Returns whether it was quiet.
+    #[inline]
+    pub fn note_input(&mut self, tick: u64) -> bool {
+        let was_quiet = self.is_quiet(tick);
+        self.silence.heard_at = tick;
+        if self.silence.asked_at.take().is_some() {
+            for id in std::mem::take(&mut self.silence.asking) {
+                let Some(link) = self.links.get_mut(&id) else { continue };
+                link.is_asking = false;
+                link.waker.wake_by_ref();
+            }
+        }
+        was_quiet
+    }
+
+    #[inline]
+    pub fn is_quiet(&self, tick: u64) -> bool {
+        tick >= self.silence.heard_at + QUIET_TICKS
+    }
+
+    /// If the node is quiet, probes it, and wakes the link when it answers. Returns the time at
+    /// which a link has first asked, so that all links share one wait.
+    pub fn ask_if_quiet(&mut self, id: LinkId, tick: u64, now: u64) -> Option<u64> {
+        if !self.is_quiet(tick) {
+            return None;
+        }
+        self.probe();
+        if !std::mem::replace(&mut self.link(id).is_asking, true) {
+            self.silence.asking.push(id);
+        }
+        // The clock may have been set back.
+        self.silence.asked_at = Some(self.silence.asked_at.map_or(now, |at| at.min(now)));
+        self.silence.asked_at
     }
 
     /// Counts a tick. Probes a node that has sent nothing for a whole tick although a link awaits a
@@ -92,6 +137,20 @@ mod tests {
     fn silence_begins_at_the_timeout_after_the_probe_or_the_last_answer_on_the_bus() {
         assert_eq!([500, 501, 1].map(|it| ticks_until_silent(it, 0)), [6, 7, 5].map(Some));
         assert_eq!([20, 100].map(|it| ticks_until_silent(500, it)), [Some(25), None]);
+    }
+
+    #[test]
+    fn links_share_the_wait_for_a_quiet_node_until_it_is_heard() {
+        let mut trunk = Trunk::new(Side::Gateway);
+        let [one, other] = [(); 2].map(|()| trunk.open(b""));
+        trunk.note_input(10);
+        assert_eq!((trunk.ask_if_quiet(one, 11, 1100), trunk.is_probing()), (None, false));
+        assert_eq!((trunk.ask_if_quiet(one, 12, 1200), trunk.is_probing()), (Some(1200), true));
+        assert_eq!(trunk.ask_if_quiet(other, 15, 1500), Some(1200));
+        trunk.close(one, true);
+        assert!(trunk.note_input(16));
+        assert_eq!(trunk.ask_if_quiet(other, 17, 1700), None);
+        assert_eq!(trunk.ask_if_quiet(other, 18, 1800), Some(1800));
     }
 
     #[test]

@@ -248,3 +248,39 @@ fn output_stays_bounded_when_links_use_their_turns_late() {
         ids.iter().for_each(|_| pass(&mut node, &mut gateway));
     }
 }
+
+/// A reader that takes the frames of odd length, and closes its link at a frame of three bytes.
+#[derive(Default)]
+struct Choosy {
+    offered: RefCell<Vec<usize>>,
+}
+
+impl Reader for Choosy {
+    fn take(&self, trunk: &RefCell<Trunk>, id: LinkId, bytes: &[u8]) -> bool {
+        self.offered.borrow_mut().push(bytes.len());
+        if bytes.len() == 3 {
+            trunk.borrow_mut().close(id, true);
+        }
+        !bytes.len().is_multiple_of(2)
+    }
+}
+
+#[test]
+fn reader_gets_no_bytes_ahead_of_those_that_it_has_left() {
+    let reader = Rc::new(Choosy::default());
+    let mut trunk = Trunk::new(Side::Gateway);
+    let id = trunk.open(b"");
+    trunk.attach(id, Rc::<Choosy>::downgrade(&reader), Waker::noop());
+    let data = |lens: &[usize]| -> Vec<u8> {
+        lens.iter().flat_map(|&len| frame(Kind::Data, id, len)).collect()
+    };
+    assert_eq!(trunk.receive(&data(&[1, 2, 1])), Ok(()));
+    assert_eq!(trunk.read(id, Waker::noop()), Poll::Ready(Ok(vec![0, 1, 0])));
+    trunk.advance(trunk.output().len());
+    let half_window = [PAYLOAD_MAX - 1; WINDOW / 2 / PAYLOAD_MAX];
+    assert_eq!(trunk.receive(&data(&half_window)), Ok(()));
+    assert_eq!(trunk.output(), frame(Kind::Credit, id, WINDOW / 2 + 2));
+    assert_eq!(trunk.receive(&data(&[3, 5])), Ok(()));
+    assert_eq!(*reader.offered.borrow(), [&[1, 2], &half_window[..], &[3]].concat());
+    assert!(trunk.is_idle());
+}

@@ -15,7 +15,7 @@
 use bytes::BufMut;
 use bytes::buf::Limit;
 
-use super::batch::{Batch, Parts};
+use super::batch::{Batch, Parsed, Parts};
 use super::buffer_pool::{BUFFER_KEPT_MAX, BufferPool};
 use super::error::ProtocolError;
 use super::limits::{BIG_ARG, LINE_MAX, Limits};
@@ -170,6 +170,19 @@ impl Parser {
         }
         self.forget(); // Discard skipped empty requests: callers do not consume an empty batch.
         self.failed.map_or(Ok(()), Err)
+    }
+
+    /// Appends a request that another parser has parsed to `batch`, as if it had arrived here.
+    /// Returns false if it would overtake input that is not parsed yet.
+    #[inline]
+    pub fn adopt(&mut self, request: Parsed<'_>, batch: &mut Batch) -> bool {
+        if self.has_unparsed() {
+            return false;
+        }
+        batch.copy(request, &mut self.input, self.start);
+        self.at = self.input.len() - self.start;
+        self.begin = self.at;
+        true
     }
 
     /// Discards the bytes of the requests in `batch` and empties it.

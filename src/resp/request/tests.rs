@@ -383,6 +383,32 @@ fn parsing_does_not_depend_on_read_boundaries() {
     }
 }
 
+#[test]
+fn adopted_requests_equal_parsed_ones_and_never_overtake_input() {
+    let big = vec![b'v'; BIG_ARG];
+    let plain = crate::resp::encode_command(&["SET", "key", ""]);
+    let with_big = crate::resp::encode_command(&[&b"SET"[..], b"key", &big]);
+    for last in [&plain[..], b"ECHO 'a b'\r\n", &with_big] {
+        let [mut source, mut target] = [(); 2].map(|()| (Parser::new(), Batch::new()));
+        source.0.feed(&[&plain, last].concat());
+        assert_eq!(source.0.parse(&Limits::default(), 2, &mut source.1), Ok(()));
+        let request =
+            |index| crate::resp::Parsed { batch: &source.1, input: source.0.input(), index };
+        assert!(target.0.adopt(request(1), &mut target.1));
+        target.0.feed(b"PING\r\n");
+        assert!(!target.0.adopt(request(0), &mut target.1), "PING is not parsed yet");
+        assert_eq!(target.0.parse(&Limits::default(), 2, &mut target.1), Ok(()));
+        assert!(target.0.adopt(request(0), &mut target.1));
+        let args = |(parser, batch): &(Parser, Batch), index| -> Vec<Vec<u8>> {
+            batch.request(parser.input(), index).args().map(<[u8]>::to_vec).collect()
+        };
+        let expected = [args(&source, 1), vec![b"PING".to_vec()], args(&source, 0)];
+        assert_eq!([0, 1, 2].map(|index| args(&target, index)), expected);
+        target.0.consume(&mut target.1);
+        assert_eq!(target.0.buffered(), 0);
+    }
+}
+
 proptest! {
     #[test]
     fn requests_round_trip(

@@ -1,108 +1,71 @@
-//! A connection's input: reading from its socket into the parser.
+//! A connection's input: reading from its endpoint into a parser. A gateway passes its router's
+//! parser as `relayed`, which is used instead of the session's.
 
-use std::io;
 use std::task::{Context, Poll};
 
-use super::{Connection, LARGE_OUTPUT};
+use super::{Connection, LARGE_OUTPUT, clients_cron};
 use crate::engine::Progress;
+use crate::resp::Parser;
 use crate::server::net::{is_tls_hello, log_rejection};
 
 /// The bytes that a connection may read in one turn to complete large arguments.
 pub(super) const LARGE_READS_MAX: usize = 512 * 1024;
 
 impl Connection {
-    /// Reads from the socket. Returns `None` if bytes arrived.
-    pub(super) fn receive(&mut self, cx: &mut Context<'_>) -> Option<Poll<()>> {
-        match self.read(cx) {
-            Poll::Pending => {
-                self.rest();
-                Some(Poll::Pending)
-            }
-            Poll::Ready(Ok(0) | Err(_))
-                if self.session.expects_reply() || self.withholds_output() =>
-            {
-                self.ended = true;
-                Some(Poll::Pending)
-            }
-            Poll::Ready(Ok(0) | Err(_)) => Some(Poll::Ready(())),
-            Poll::Ready(Ok(_)) if self.is_new && self.rejects_first_bytes() => {
-                Some(Poll::Ready(()))
-            }
-            Poll::Ready(Ok(read)) => {
-                self.note_input(read);
-                self.sample_request();
-                None
-            }
+    /// Reads once. Zero means end of file or an error, after which the requests that have arrived
+    /// still run.
+    #[inline]
+    pub(super) fn read(
+        &mut self,
+        cx: &mut Context<'_>,
+        relayed: Option<&mut Parser>,
+    ) -> Poll<usize> {
+        let parser = relayed.unwrap_or(self.session.parser());
+        let mut buffers = self.context.buffers.borrow_mut();
+        let mut read = Poll::Pending;
+        if self.is_in_own_task {
+            parser.borrow(&mut buffers);
+            read = self.endpoint.poll_read(cx, parser);
+            self.awaits_input = read.is_pending();
+        } else if !self.awaits_input {
+            cx.waker().wake_by_ref();
         }
-    }
-
-    /// Whether output is left that the socket might have taken, but for the memory account.
-    fn withholds_output(&self) -> bool {
-        self.budget.is_some() && self.backlog.is_some()
-    }
-
-    /// As [`Connection::receive`], for a connection whose requests are held back until its client
-    /// reads more replies. Also returns `None` when that backpressure has ended.
-    #[cold]
-    pub(super) fn receive_under_backpressure(&mut self, cx: &mut Context<'_>) -> Option<Poll<()>> {
-        if !self.is_paused() {
-            return None;
+        let Poll::Ready(read) = read else {
+            parser.give_back(&mut buffers);
+            return Poll::Pending;
+        };
+        drop(buffers);
+        let count = read.unwrap_or(0);
+        match count {
+            0 => self.ended = true,
+            _ => self.count_input(count),
         }
-        if self.ended {
-            return Some(Poll::Pending);
-        }
-        match self.read(cx) {
-            Poll::Pending => return Some(Poll::Pending),
-            // The requests that have arrived still run.
-            Poll::Ready(Ok(0) | Err(_)) => self.ended = true,
-            Poll::Ready(Ok(read)) => self.note_input(read),
-        }
-        None
+        Poll::Ready(count)
     }
 
     /// Whether the client has begun a TLS handshake on a plain port, which would never be answered.
     #[cold]
-    fn rejects_first_bytes(&mut self) -> bool {
+    pub(super) fn rejects_first_bytes(&mut self, relayed: Option<&mut Parser>) -> bool {
         self.is_new = false;
-        let is_hello = is_tls_hello(self.session.parser().input());
+        let is_hello = is_tls_hello(relayed.unwrap_or(self.session.parser()).input());
         if is_hello {
             log_rejection(&self.session.client.shared.peer, "TLS handshake on the plain port");
         }
         is_hello
     }
 
-    /// Reads more of a large argument that is incomplete, and returns whether bytes arrived. Such
-    /// an argument takes up to three reads. Ending the turn after each would cost a poll of all
-    /// sockets, and a write for each reply of a pipeline.
+    /// Whether only the rest of a large argument keeps the next request from running.
     #[inline]
-    pub(super) fn continues_large_argument(
-        &mut self,
-        cx: &mut Context<'_>,
-        budget: &mut usize,
-    ) -> bool {
-        let may_read = self.session.parser().awaits_large_argument()
-            && *budget > 0
+    pub(super) fn awaits_large_argument(&mut self, relayed: Option<&mut Parser>) -> bool {
+        relayed.unwrap_or(self.session.parser()).awaits_large_argument()
             && self.progress == Progress::NeedsInput
-            && !(self.held_up || self.released)
-            && self.session.out().len() < LARGE_OUTPUT;
-        // End of file or an error can be ignored here: the next read detects the closed stream.
-        if may_read && let Poll::Ready(Ok(read @ 1..)) = self.read(cx) {
-            *budget = budget.saturating_sub(read);
-            self.note_input(read);
-            return true;
-        }
-        false
-    }
-
-    #[inline]
-    fn note_input(&mut self, read: usize) {
-        self.count_input(read);
-        self.has_read = true;
-        self.runnable = self.progress != Progress::Waiting;
+            && !(self.held_up || self.released || self.runnable || self.ended)
+            && self.session.out().len() < LARGE_OUTPUT
     }
 
     #[inline]
     pub(super) fn count_input(&mut self, read: usize) {
+        self.has_read = true;
         self.note_read(read);
         let worker = self.context.worker.borrow();
         let stats = worker.server.stats.worker(worker.index);
@@ -111,13 +74,15 @@ impl Connection {
         self.session.client.shared.net_in_bytes.add(read as u64);
     }
 
-    /// Reads from the socket into the session's parser. Zero means end of file.
-    fn read(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
-        if !self.may_read() {
-            return Poll::Pending;
+    /// Handles buffered input that is an incomplete request or cannot run yet.
+    #[cold]
+    pub(super) fn wait_for_rest(&mut self, relayed: Option<&mut Parser>) {
+        if std::mem::take(&mut self.has_read) {
+            return self.record_activity();
         }
-        let parser = self.session.parser();
-        parser.borrow(&mut self.context.buffers.borrow_mut());
-        self.endpoint.poll_read(cx, parser)
+        let (now, _) = self.context.worker.borrow().clock.time();
+        if clients_cron::is_idle(&self.session.client.shared, now) {
+            relayed.unwrap_or(self.session.parser()).shrink();
+        }
     }
 }

@@ -1,9 +1,12 @@
-//! One connection's task: moves bytes between its socket and its session.
+//! A connection: the state with which [its loop](event_loop) moves bytes between its socket and its
+//! session.
 
 mod budget;
 pub(super) mod clients_cron;
 mod context;
+mod direct;
 mod endpoint;
+mod event_loop;
 pub(super) mod gateway;
 mod input;
 mod limit;
@@ -12,6 +15,7 @@ mod output;
 pub(super) mod reserved;
 mod slow_reader;
 mod suspension;
+mod task;
 mod timing;
 pub(super) mod trunk;
 
@@ -20,7 +24,7 @@ use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use tokio::time::Sleep;
@@ -28,7 +32,6 @@ use tokio::time::Sleep;
 use self::budget::Budget;
 pub(super) use self::context::WorkerContext;
 use self::endpoint::Endpoint;
-use self::input::LARGE_READS_MAX;
 use self::limit::SoftLimitTimer;
 use self::slow_reader::Unsent;
 use self::timing::Timing;
@@ -83,6 +86,12 @@ pub(super) struct Connection {
     budget: Option<Box<Budget>>,
     /// Bytes or messages have come since the session last ran.
     runnable: bool,
+    /// Messages have come since a gateway last looked.
+    has_mail: bool,
+    /// The current event is a wake-up of the connection's task, and not a call from a trunk's.
+    is_in_own_task: bool,
+    /// The latest read has found no input, so the task is woken when some arrives.
+    awaits_input: bool,
     /// Bytes have arrived since the connection was last idle.
     has_read: bool,
     /// No bytes have arrived yet.
@@ -132,6 +141,9 @@ impl Connection {
             unsent: None,
             budget: None,
             runnable: false,
+            has_mail: false,
+            is_in_own_task: true,
+            awaits_input: false,
             has_read: false,
             is_new: true,
             progress: Progress::NeedsInput,
@@ -194,115 +206,6 @@ impl Connection {
         None
     }
 
-    /// Ready when the connection is over.
-    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        if self.suspended.is_some() {
-            ready!(self.resume(cx));
-        }
-        self.follow_account(cx);
-        let outcome = self.serve(cx);
-        self.settle_before_sleep(cx, &|_| None);
-        outcome
-    }
-
-    #[inline]
-    fn serve(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        // A gateway that has given up a delayed request may have sent newer writes since.
-        if self.waits_for_room() && self.endpoint.is_closed_link() {
-            return Poll::Ready(());
-        }
-        let mut has_run = false;
-        let mut budget = LARGE_READS_MAX;
-        loop {
-            self.released = false;
-            self.read_mail(cx);
-            let is_paused = self.runnable && self.is_paused();
-            let wants_to_run = self.runnable && !is_paused && !self.is_held_up();
-            // Yield, or a client that gets no replies, such as a migration's source, would
-            // monopolize the worker.
-            if wants_to_run && std::mem::replace(&mut has_run, true) {
-                return yield_to_others(cx);
-            }
-            let lacks_room = wants_to_run && !self.may_run();
-            if wants_to_run && !lacks_room {
-                self.run();
-                if self.suspended.is_some() {
-                    return self.await_resumption(cx);
-                }
-                if self.continues_large_argument(cx, &mut budget) {
-                    has_run = false;
-                    continue;
-                }
-                if self.postpones_write(cx) {
-                    return Poll::Pending;
-                }
-            }
-            if self.session.is_killed()
-                || self.flush(cx, None).is_err()
-                || self.is_over_output_limit()
-                || self.outgrows_account()
-            {
-                return Poll::Ready(());
-            }
-            if self.progress == Progress::Waiting && self.has_timed_out(cx) {
-                self.runnable = true;
-                continue;
-            }
-            if self.pending() >= LARGE_OUTPUT || self.unsent.is_some() {
-                self.publish_sizes();
-                if self.outgrows_allowance() {
-                    return Poll::Ready(());
-                }
-            }
-            let outcome = match is_paused {
-                true => self.receive_under_backpressure(cx),
-                false if lacks_room => Some(Poll::Pending),
-                false => self.outcome(cx).or_else(|| self.receive(cx)),
-            };
-            if let Some(outcome) = outcome {
-                return outcome;
-            }
-        }
-    }
-
-    /// Whether the connection must not run requests until its client has read more.
-    #[inline]
-    fn is_paused(&mut self) -> bool {
-        let is_running = matches!(self.progress, Progress::NeedsInput | Progress::Yielded);
-        self.has_backpressure()
-            || (is_running && self.must_drain() && !self.session.expects_reply())
-    }
-
-    /// The task's result after the session has run, or `None` if it should read more.
-    fn outcome(&mut self, cx: &mut Context<'_>) -> Option<Poll<()>> {
-        match self.progress {
-            Progress::Closing | Progress::BecomesReplica if self.backlog.is_none() => {
-                Some(Poll::Ready(()))
-            }
-            Progress::Closing | Progress::BecomesReplica => Some(Poll::Pending),
-            _ if self.held_up => Some(Poll::Pending),
-            Progress::Yielded => {
-                self.runnable = true;
-                Some(yield_to_others(cx))
-            }
-            Progress::Waiting if self.waits_for_nobody() => Some(Poll::Ready(())),
-            Progress::Waiting => {
-                let has_enough = self.session.parser().buffered() > READ_AHEAD_MAX;
-                let is_last = self.ended && self.session.expects_reply();
-                (has_enough || is_last).then_some(Poll::Pending)
-            }
-            Progress::NeedsInput => None,
-        }
-    }
-
-    /// Whether the session is blocked although its client has left. The request is then dropped
-    /// with all behind it: a late pop would lose an element.
-    fn waits_for_nobody(&self) -> bool {
-        let is_blocked = self.session.client.flags.contains(ClientFlags::UNBLOCKABLE);
-        (self.is_gone && !self.session.expects_reply())
-            || (is_blocked && self.endpoint.is_abandoned())
-    }
-
     /// Whether the outbox's backpressure blocks this connection. A connection that waits for
     /// something else is never blocked, so that it can process the end of that wait.
     #[inline]
@@ -321,7 +224,7 @@ impl Connection {
     }
 
     /// Runs the session for one turn.
-    fn run(&mut self) {
+    fn run_session(&mut self) {
         self.runnable = false;
         if self.session.parser().capacity() > USUAL_INPUT {
             self.publish_sizes(); // the query buffer counts as client memory
@@ -352,11 +255,17 @@ impl Connection {
     }
 
     /// Hands the messages that have come to the session, which then has to run.
+    #[inline]
     fn read_mail(&mut self, cx: &Context<'_>) {
+        self.released = false;
         self.session.client.shared.collect(cx.waker(), &mut self.context.mail.borrow_mut());
-        if self.context.mail.borrow().is_empty() {
-            return;
+        if !self.context.mail.borrow().is_empty() {
+            self.deliver_mail();
         }
+    }
+
+    #[inline(never)]
+    fn deliver_mail(&mut self) {
         let mut mail = self.context.mail.take();
         if self.session.client.flags.contains(ClientFlags::POSTPONED) {
             self.record_activity(); // the wait must not count toward `timeout`
@@ -373,32 +282,10 @@ impl Connection {
         mail.shrink_to(MAIL_KEPT);
         self.context.mail.replace(mail);
         self.runnable = true;
+        self.has_mail = true;
         self.held_up = false;
         if self.session.out().len() > before {
             self.record_activity();
-        }
-    }
-
-    /// Returns buffers to the pool, because no more input is available.
-    fn rest(&mut self) {
-        let parser = self.session.parser();
-        parser.give_back(&mut self.context.buffers.borrow_mut());
-        if parser.buffered() > 0 {
-            self.shrink_input();
-            self.wait_for_rest();
-        }
-        self.publish_sizes();
-    }
-
-    /// Handles buffered input that is an incomplete request or cannot run yet.
-    #[cold]
-    fn wait_for_rest(&mut self) {
-        if std::mem::take(&mut self.has_read) {
-            return self.record_activity();
-        }
-        let (now, _) = self.context.worker.borrow().clock.time();
-        if clients_cron::is_idle(&self.session.client.shared, now) {
-            self.session.parser().shrink();
         }
     }
 
@@ -411,19 +298,17 @@ impl Connection {
 
     /// Whether to postpone writing new replies until all readable connections have run. The writes
     /// then happen back to back, and a client with several connections is woken once instead of for
-    /// each. A trunk postpones the writes of its links itself. Replies do not wait while memory is
-    /// scarce.
-    fn postpones_write(&mut self, cx: &Context<'_>) -> bool {
-        let has_output = !self.session.out().is_empty() && self.backlog.is_none();
-        let waits = self.released
-            || self.session.holds_output()
-            || self.endpoint.socket().is_none()
-            || (self.budget.is_some() && !ACCOUNT.balance().is_ample());
-        self.is_write_postponed =
-            has_output && !waits && self.progress != Progress::Closing && !self.is_write_postponed;
-        if self.session.out().len() >= LARGE_OUTPUT {
-            self.exempt_output();
-        }
+    /// each. Replies that arrive on a trunk come together anyway, and a trunk postpones the writes
+    /// of its links itself. Replies do not wait while memory is scarce.
+    #[inline]
+    fn postpones_write(&mut self, cx: &Context<'_>, has_replies: bool) -> bool {
+        self.is_write_postponed = has_replies
+            && self.is_in_own_task
+            && !(self.is_write_postponed || self.released)
+            && self.backlog.is_none()
+            && self.progress != Progress::Closing
+            && self.endpoint.socket().is_some()
+            && (self.budget.is_none() || ACCOUNT.balance().is_ample());
         if self.is_write_postponed {
             cx.waker().wake_by_ref();
         }

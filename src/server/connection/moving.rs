@@ -12,6 +12,7 @@ use std::task::{Context, Poll};
 use std::time::Instant;
 
 use super::budget::Budget;
+use super::event_loop::Responder;
 use super::limit::SoftLimitTimer;
 use super::slow_reader::Unsent;
 use super::timing::Timing;
@@ -96,6 +97,9 @@ impl Connection {
             publishes,
             overdue,
             timing,
+            has_mail: _,
+            is_in_own_task: _,
+            awaits_input: _,
             released: _,
             held_up: _,
             ended: _,

@@ -8,6 +8,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use super::Connection;
+use super::event_loop::Responder;
 use crate::state::clients::client::Counting;
 
 /// The most connections that may be proving the secret at a time.

@@ -107,7 +107,7 @@ impl Connection {
 
     /// Whether the connection may read from its client. If not, the task is woken when it may.
     #[inline]
-    pub(in crate::server::connection) fn may_read(&mut self) -> bool {
+    pub(in crate::server::connection) fn has_room_for_input(&mut self) -> bool {
         self.budget.is_none()
             || (self.takes_input() && (self.is_input_covered() || self.ask_for_own_input()))
     }
@@ -135,7 +135,7 @@ impl Connection {
     /// Asks for the announced size of the input, which `is_final` if no further value follows.
     #[cold]
     pub(in crate::server::connection) fn ask_for_input(&mut self, is_final: bool) -> bool {
-        self.settle();
+        self.charge();
         let input = self.budget.as_ref().map(|budget| self.input(budget));
         let (Some(budget), Some(input)) = (&mut self.budget, input) else { return true };
         let side = budget.side;

@@ -147,7 +147,7 @@ impl Connection {
 
     /// Charges what the connection holds now. Returns whether it needs reviews.
     #[inline]
-    fn settle(&mut self) -> bool {
+    fn charge(&mut self) -> bool {
         if self.uses_grants() {
             self.follow_grants();
         }
@@ -176,7 +176,7 @@ impl Connection {
     ) {
         if self.budget.is_some() && self.suspended.is_none() {
             self.shrink_input();
-            if self.settle() || self.budget.as_ref().is_some_and(|it| it.reviews.is_some()) {
+            if self.charge() || self.budget.as_ref().is_some_and(|it| it.reviews.is_some()) {
                 self.poll_review(cx, forwarded);
             }
         }
@@ -186,7 +186,7 @@ impl Connection {
     #[inline]
     pub(super) fn settle_grants(&mut self) {
         if self.uses_grants() {
-            self.settle();
+            self.charge();
         }
     }
 

@@ -81,7 +81,7 @@ impl Connection {
             if self.is_stalled() != was_stalled {
                 cx.waker().wake_by_ref();
             }
-            let needs_review = self.settle();
+            let needs_review = self.charge();
             ACCOUNT.report();
             if !needs_review {
                 return self.session.client.shared.is_stalled.store(false, Relaxed);

@@ -8,7 +8,7 @@ use std::task::Context;
 use super::Gateway;
 use super::links::Transport;
 use crate::base::Millis;
-use crate::gateway::{HOME, Router};
+use crate::gateway::Router;
 use crate::server::connection::WorkerContext;
 use crate::server::connection::budget::{COPIES, is_last_value, shrink_if_needed};
 use crate::state::account::{Activity, Demand, FREE_MAX, Holding, Part, Quota, SMALL_MAX, Side};
@@ -20,7 +20,6 @@ const PLENTY: usize = 4 << 20;
 const PORTION_MAX: usize = 256 * 1024;
 
 impl Gateway {
-    /// Called whenever the task is woken.
     #[inline]
     pub(super) fn follow_account(&mut self, cx: &mut Context<'_>) {
         self.home.follow_account(cx);
@@ -73,7 +72,7 @@ impl Gateway {
 
     /// Whether the connection may read from its client. Behind a round, it reads only a little.
     #[inline]
-    pub(super) fn may_read(&mut self) -> bool {
+    pub(super) fn has_room_for_input(&mut self) -> bool {
         if self.home.budget.is_none() {
             return true;
         }
@@ -85,24 +84,23 @@ impl Gateway {
         if size > FREE_MAX {
             self.count_relayed();
         }
-        // After a read, the parser must first find the announced size.
         self.home.takes_input()
-            && (self.home.is_input_covered()
-                || (!self.turn.has_read && {
-                    let is_queueing = self.router.queued_bytes() > 0;
-                    self.home.ask_for_input(!is_queueing && is_last_value(&self.router.parser))
-                }))
+            && (self.home.is_input_covered() || {
+                let is_queueing = self.router.queued_bytes() > 0;
+                self.home.ask_for_input(!is_queueing && is_last_value(&self.router.parser))
+            })
     }
 
-    /// Whether the connection takes output from the link at this index now.
+    /// Whether the connection takes output from the link at this index now. Without bytes, the link
+    /// may still have to report its end.
     #[inline]
-    pub(super) fn takes(&mut self, at: usize) -> bool {
+    pub(super) fn takes(&mut self, at: usize, has_bytes: bool) -> bool {
         if !self.router.wants(at) {
             return false;
         }
-        let has_room = self.home.budget.is_none() || self.has_room_for(at);
+        let has_room = self.home.budget.is_none() || self.has_room_for(at, has_bytes);
         if !has_room {
-            self.router.leave_unread(at, self.now());
+            self.router.leave_unread(at, self.now);
         }
         has_room
     }
@@ -113,11 +111,11 @@ impl Gateway {
         self.home.pending() >= self.portion() || self.home.is_backed_up()
     }
 
-    fn has_room_for(&mut self, at: usize) -> bool {
+    fn has_room_for(&mut self, at: usize, has_bytes: bool) -> bool {
         if self.has_full_socket() && !self.home.prefers_replies() {
             return false;
         }
-        !self.router.would_hold(at) || self.is_empty_link(at) || self.hold_more()
+        !self.router.would_hold(at) || !has_bytes || self.hold_more()
     }
 
     /// Extends the grant for the replies that the router holds, or else has it measure them.
@@ -137,7 +135,7 @@ impl Gateway {
         let is_measuring = self.router.measure();
         if is_measuring {
             grant.set(Part::Reply, Demand::NONE);
-            self.turn.must_repeat = true;
+            self.is_due = true;
         }
         is_measuring
     }
@@ -168,22 +166,19 @@ impl Gateway {
 
     /// Called before the task sleeps.
     #[inline]
-    pub(super) fn settle(&mut self, cx: &mut Context<'_>) {
-        if self.home.budget.is_some() && self.home.suspended.is_none() {
+    pub(super) fn settle_budget(&mut self, cx: &mut Context<'_>) {
+        if self.home.budget.is_some() {
             shrink_if_needed(&mut self.router.parser, self.home.waits_for_room());
             self.count_relayed();
             self.home.settle_before_sleep(cx, &|context| activity(&self.router, context));
-            let can_ask = self.next_measured().is_some() && !self.awaits_grant;
-            if can_ask && !self.home.has_backpressure() {
-                cx.waker().wake_by_ref();
-            }
+            self.is_due |= self.next_measured().is_some() && !self.awaits_grant;
         }
     }
 }
 
 /// The state of the requests in progress, if there are any.
 fn activity(router: &Router<Transport>, context: &WorkerContext) -> Option<Activity> {
-    let busy = router.links[HOME + 1..].iter().filter(|link| link.has_parts());
+    let busy = router.links.remote().iter().filter(|link| link.has_parts());
     let silence = busy.map(|link| context.gateways.trunks.silence(link.node)).max();
     let silence = Millis(silence.unwrap_or_default().as_millis() as u64);
     let outage = router.outage_age(context.worker.borrow().clock.time().0);

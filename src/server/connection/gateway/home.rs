@@ -1,6 +1,6 @@
 //! The link to a gateway connection's home session, which runs in the connection's own task.
 
-use std::task::{Context, Poll};
+use std::task::Context;
 
 use super::Gateway;
 use crate::engine::Progress;
@@ -12,29 +12,45 @@ use crate::state::ClientFlags;
 const PIECE_MAX: usize = 128 * 1024;
 
 impl Gateway {
-    /// Passes the router's requests to the home session. Returns whether there were any.
+    /// Passes the router's encoded requests to the home session. Returns whether it has new
+    /// requests.
+    #[inline]
     pub(super) fn write_home(&mut self) -> bool {
-        let requests = &mut self.router.links[HOME].out;
+        let requests = &mut self.router.links.unmarked(HOME).out;
         let home = &mut self.home;
-        if requests.is_empty() {
+        let has_parsed = home.session.has_parsed_requests()
+            && home.progress == Progress::NeedsInput
+            && !home.runnable;
+        if requests.is_empty() && !has_parsed {
             return false;
         }
         let parser = home.session.parser();
         let buffers = &mut home.context.buffers.borrow_mut();
         parser.borrow(buffers);
         requests.drain(|bytes| parser.feed(bytes));
-        requests.give_back(buffers);
         home.runnable = true;
         true
     }
 
-    /// Runs the home session if it can run, and passes its output to the router. Pending while a
-    /// script is suspended.
-    pub(super) fn run_home(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+    /// The router checks permissions with the session's user, which is reloaded only on a run.
+    #[inline]
+    pub(super) fn follow_users(&mut self) {
         let home = &mut self.home;
-        // The router checks permissions with the session's user, which is reloaded only on a run.
         home.runnable |=
             home.context.worker.borrow().server.acl.version() != home.session.client.user_version;
+    }
+
+    /// Runs the home session if it can run, and passes its output to the router. Returns whether it
+    /// has run for as long as a turn may take.
+    #[inline]
+    pub(super) fn run_home(&mut self, cx: &mut Context<'_>) -> bool {
+        let is_idle = !self.home.runnable && self.home.progress == Progress::NeedsInput;
+        !(is_idle && self.home_output.is_none()) && self.run_busy_home(cx)
+    }
+
+    fn run_busy_home(&mut self, cx: &mut Context<'_>) -> bool {
+        let home = &mut self.home;
+        let mut is_out_of_time = false;
         // A wait must be able to end, because other clients may be queued behind it.
         let mut may_run = self.home_output.is_none() || home.progress == Progress::Waiting;
         let wants_to_run = home.runnable && may_run && !home.is_held_up();
@@ -43,23 +59,27 @@ impl Gateway {
             if home.progress != Progress::Waiting {
                 home.session.client.set(ClientFlags::BLOCKED, false);
             }
-            home.run();
+            home.run_session();
             if home.suspended.is_some() {
-                return home.await_resumption(cx);
+                return true;
             }
-            self.turn.is_out_of_time = home.session.is_out_of_time();
+            is_out_of_time = home.session.is_out_of_time();
+            if is_out_of_time {
+                self.read_clock();
+            }
         }
+        let home = &mut self.home;
         let has_timed_out = home.progress == Progress::Waiting && home.has_timed_out(cx);
         if has_timed_out || (home.progress == Progress::Yielded && !home.held_up) {
             home.runnable = true;
-            self.turn.must_repeat |= may_run;
+            self.is_due |= may_run;
         }
         let is_readable = self.read_home();
         let is_closed = self.home.progress == Progress::Closing && self.home_output.is_none();
         if is_closed || !is_readable {
             self.with_router(|router, cx| router.fail(HOME, &LinkFailure::Ended, cx));
         }
-        Poll::Ready(())
+        is_out_of_time
     }
 
     /// Passes on as much of the session's output as the router wants. Returns false if the router
@@ -71,11 +91,14 @@ impl Gateway {
         if !has_output && self.home_output.is_none() {
             return true;
         }
-        let now = self.now();
+        let now = self.now;
+        if has_output {
+            self.note_activity();
+        }
         let mut is_readable = true;
         let piece_max = self.portion().min(PIECE_MAX);
-        let is_wanted = self.takes(HOME);
-        let Gateway { home, router, home_output, turn, .. } = self;
+        let is_wanted = self.takes(HOME, true);
+        let Gateway { home, router, home_output, .. } = self;
         if has_output {
             let out = home.session.out();
             if home_output.is_none() && out.len() <= piece_max && is_wanted {
@@ -84,17 +107,15 @@ impl Gateway {
                 home_output.get_or_insert_default().take_from(out);
             }
             out.give_back(&mut home.context.buffers.borrow_mut());
-            turn.is_active = true;
         }
-        turn.has_skipped_input |= home_output.is_some();
-        while self.home_output.is_some() && self.takes(HOME) {
-            let Gateway { router, home_output, turn, .. } = self;
+        while self.home_output.is_some() && self.takes(HOME, true) {
+            let Gateway { router, home_output, is_due, .. } = self;
             let Some(queue) = home_output else { break };
             let len = queue.first().len().min(piece_max);
             is_readable &= router.receive(HOME, &queue.first()[..len], now).is_ok();
             queue.advance(len);
             home_output.take_if(|queue| queue.is_empty());
-            turn.must_repeat = true;
+            *is_due = true;
             if router.out.len() >= LARGE_OUTPUT.min(piece_max) {
                 break;
             }

@@ -1,20 +1,67 @@
 //! The I/O of a gateway connection's links to other nodes.
 
+use std::cell::RefCell;
 use std::io::IoSlice;
 use std::pin::Pin;
-use std::rc::Rc;
-use std::task::{Context, Poll};
+use std::rc::{Rc, Weak};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll, Wake, Waker};
 
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::Gateway;
 use super::dial::{Dialled, Opening, Start, open};
-use crate::gateway::trunk::End;
-use crate::gateway::{HOME, LinkFailure};
+use crate::base::Millis;
+use crate::gateway::trunk::{End, LinkId, Reader, Trunk};
+use crate::gateway::{self, HOME, LinkFailure};
 use crate::resp::Encoder;
+use crate::server::connection::task::Linked;
 use crate::server::connection::trunk::TrunkLink;
+use crate::server::ticks::EACH_TICK;
 
 const SOCKET_LOST: LinkFailure = LinkFailure::Lost { trunk: None };
+
+/// The two ways in which links reach their connection. A trunk passes most bytes to `reader`. Any
+/// other change wakes the task through `waker`, and the connection then visits all its links.
+pub(super) struct LinkEvents {
+    reader: Weak<dyn Reader>,
+    signal: Arc<Signal>,
+    waker: Waker,
+}
+
+struct Signal {
+    is_raised: AtomicBool,
+    task: Waker,
+}
+
+impl Wake for Signal {
+    fn wake(self: Arc<Self>) {
+        self.wake_by_ref();
+    }
+
+    fn wake_by_ref(self: &Arc<Self>) {
+        self.is_raised.store(true, Ordering::Relaxed);
+        self.task.wake_by_ref();
+    }
+}
+
+impl LinkEvents {
+    pub fn new(reader: Weak<dyn Reader>, task: &Waker) -> LinkEvents {
+        let signal = Arc::new(Signal { is_raised: AtomicBool::new(false), task: task.clone() });
+        LinkEvents { reader, waker: Waker::from(Arc::clone(&signal)), signal }
+    }
+
+    /// Whether a link may have bytes or a change that the router has not seen.
+    #[inline]
+    pub fn are_pending(&self) -> bool {
+        self.signal.is_raised.load(Ordering::Relaxed)
+    }
+
+    fn set_pending(&self, are_pending: bool) {
+        self.signal.is_raised.store(are_pending, Ordering::Relaxed);
+    }
+}
 
 /// The connection of a link.
 #[derive(Default)]
@@ -70,14 +117,24 @@ impl Wire {
     }
 }
 
-impl Transport {
-    /// The failure with which an open link ends if this node gives it up.
+impl gateway::Transport for Transport {
     fn loss(&self) -> Option<LinkFailure> {
         match self {
             Transport::Open(Wire::Trunk(link), _) => Some(failure_of(End::Lost, link)),
             Transport::Open(Wire::Socket(_), _) => Some(SOCKET_LOST),
             Transport::None | Transport::Opening(_) => None,
         }
+    }
+
+    fn probe(&self, now: Millis) -> Option<Millis> {
+        self.on_trunk()?.ask_if_quiet(now)
+    }
+}
+
+impl Transport {
+    #[inline]
+    fn on_trunk(&self) -> Option<&TrunkLink> {
+        if let Transport::Open(Wire::Trunk(link), _) = self { Some(link) } else { None }
     }
 }
 
@@ -90,97 +147,161 @@ fn failure_of(end: End, link: &TrunkLink) -> LinkFailure {
     }
 }
 
+impl Linked for Gateway {
+    #[inline]
+    fn take(&mut self, trunk: &RefCell<Trunk>, id: LinkId, bytes: &[u8]) -> bool {
+        let is_link = |wire: &TrunkLink| wire.is(trunk, id);
+        let at =
+            self.router.links.iter().position(|it| it.transport.on_trunk().is_some_and(is_link));
+        let Some(at) = at else { return false };
+        // The end of a silence needs a visit.
+        if self.router.links[at].is_silent()
+            || self.home.has_backpressure()
+            || !self.takes(at, true)
+        {
+            return false;
+        }
+        self.router.out.borrow(&mut self.home.context.buffers.borrow_mut());
+        self.visit(at, |gateway, at| gateway.receive(at, bytes));
+        self.is_due = true;
+        true
+    }
+}
+
 impl Gateway {
     /// Passes a new layout to the router.
+    #[inline]
     pub(super) fn follow_cluster(&mut self) {
         let context = &self.home.context;
         let layout = context.gateways.layout(&mut context.worker.borrow_mut());
         if let Some(layout) = layout.filter(|it| !Rc::ptr_eq(it, self.router.layout())) {
-            self.with_router(|router, cx| router.adopt(layout, cx, Transport::loss));
+            self.with_router(|router, cx| router.adopt(layout, cx));
         }
     }
 
-    /// Reads once from each link that the router wants. That includes idle ones, for pushes and to
-    /// notice that they close.
-    pub(super) fn read_links(&mut self, cx: &mut Context<'_>) {
-        self.each_link(|gateway, at| {
-            let is_wanted = gateway.takes(at);
-            gateway.turn.has_skipped_input |= !is_wanted;
-            match &mut gateway.router.links[at].transport {
-                Transport::Open(Wire::Trunk(link), _) if is_wanted => match link.poll_read(cx) {
-                    Poll::Pending => Ok(()),
-                    Poll::Ready(Ok(bytes)) => gateway.receive(at, &bytes),
-                    Poll::Ready(Err(end)) => Err(failure_of(end, link)),
-                },
-                Transport::Open(Wire::Socket(dialled), _) if is_wanted => {
-                    let context = Rc::clone(&gateway.home.context);
-                    let mut buffer = context.gateways.read_buffer();
-                    let mut buffer = ReadBuf::new(&mut buffer);
-                    match Pin::new(&mut dialled.stream).poll_read(cx, &mut buffer) {
-                        Poll::Pending => Ok(()),
-                        Poll::Ready(Ok(())) if !buffer.filled().is_empty() => {
-                            gateway.turn.must_repeat = true;
-                            gateway.receive(at, buffer.filled())
-                        }
-                        Poll::Ready(_) => Err(SOCKET_LOST),
-                    }
-                }
-                _ => Ok(()),
-            }?;
-            gateway.follow_silence(at);
-            Ok(())
-        });
+    /// Reads once from each link that the router wants, if any has reported a change.
+    #[inline]
+    pub(super) fn read_links(&mut self) {
+        if self.link_events.are_pending() {
+            self.link_events.set_pending(false);
+            for at in (HOME + 1..self.router.links.len()).rev() {
+                self.visit(at, Gateway::read_link);
+            }
+        }
     }
 
-    #[inline]
+    #[inline(never)]
+    fn read_link(&mut self, at: usize) -> Result<(), LinkFailure> {
+        let has_bytes = self.router.links[at].transport.on_trunk().is_none_or(|it| it.unread() > 0);
+        if !self.takes(at, has_bytes) {
+            self.link_events.set_pending(true);
+            self.follow_silence(at);
+            return Ok(());
+        }
+        let cx = &mut Context::from_waker(&self.link_events.waker);
+        let bytes = match &mut self.router.links.unmarked(at).transport {
+            Transport::Open(Wire::Trunk(link), _) => {
+                link.poll_read(cx).map_err(|end| failure_of(end, link))?
+            }
+            Transport::Open(Wire::Socket(dialled), _) => {
+                self.home.context.gateways.with_read_buffer(|buffer| {
+                    Pin::new(&mut dialled.stream).poll_read(cx, buffer).map(|result| {
+                        // Only a read that finds nothing makes the socket report further bytes.
+                        cx.waker().wake_by_ref();
+                        let has_bytes = result.is_ok() && !buffer.filled().is_empty();
+                        has_bytes.then(|| buffer.filled().to_vec()).ok_or(SOCKET_LOST)
+                    })
+                })?
+            }
+            Transport::None | Transport::Opening(_) => Poll::Pending,
+        };
+        if let Poll::Ready(bytes) = bytes {
+            self.receive(at, &bytes)?;
+            // The router may now want a link that this visit has passed.
+            self.is_due |= self.link_events.are_pending();
+        }
+        self.follow_silence(at);
+        Ok(())
+    }
+
     fn follow_silence(&mut self, at: usize) {
         let link = &self.router.links[at];
-        if let Transport::Open(Wire::Trunk(wire), _) = &link.transport
-            && let is_silent = wire.is_silent()
-            && is_silent != link.is_silent()
-        {
+        let is_silent = link.transport.on_trunk().is_some_and(TrunkLink::is_silent);
+        if is_silent != link.is_silent() {
             self.with_router(|router, cx| router.set_silent(at, is_silent, cx));
-            self.turn.must_repeat = true;
+            self.is_due = true;
         }
     }
 
     #[inline]
     fn receive(&mut self, at: usize, bytes: &[u8]) -> Result<(), LinkFailure> {
-        self.turn.is_active = true;
-        self.router.receive(at, bytes, self.now()).map_err(|_| LinkFailure::Ended)
+        self.note_activity();
+        self.router.receive(at, bytes, self.now).map_err(|_| LinkFailure::Ended)
     }
 
-    /// Opens the new links, and writes to the open ones.
-    pub(super) fn write_links(&mut self, cx: &mut Context<'_>) {
-        self.each_link(|gateway, at| {
-            let Gateway { home, router, turn, .. } = gateway;
-            if matches!(router.links[at].transport, Transport::None) {
+    /// Opens the new links, and writes to those with output.
+    #[inline]
+    pub(super) fn write_links(&mut self) {
+        for at in self.router.links.take_changed() {
+            if at != HOME {
+                self.visit(at, Gateway::write_link);
+            }
+            let Some(link) = self.router.links.get(at) else { continue };
+            if link.out.is_empty() && !matches!(link.transport, Transport::Opening(_)) {
+                let buffers = &mut self.home.context.buffers.borrow_mut();
+                self.router.links.unmarked(at).out.give_back(buffers);
+            } else {
+                self.router.links.keep_changed(at);
+            }
+        }
+    }
+
+    #[inline]
+    fn write_link(&mut self, at: usize) -> Result<(), LinkFailure> {
+        if !matches!(self.router.links[at].transport, Transport::Open(..)) {
+            self.open_link(at)?;
+        }
+        let is_awaited = self.router.awaits_prompt_reply(at);
+        let link = self.router.links.unmarked(at);
+        if let Transport::Open(wire, sent) = &mut link.transport {
+            wire.write(&mut Context::from_waker(&self.link_events.waker), &mut link.out, sent)?;
+            if let Wire::Trunk(wire) = wire {
+                wire.set_awaited(is_awaited, self.home.context.ticks());
+            }
+        }
+        Ok(())
+    }
+
+    #[inline(never)]
+    fn open_link(&mut self, at: usize) -> Result<(), LinkFailure> {
+        let Gateway { home, router, link_events, .. } = self;
+        let start = match std::mem::take(&mut router.links.unmarked(at).transport) {
+            Transport::Opening(opening) => Start::Opening(opening),
+            _ => {
                 let node = router.layout().node(router.links[at].node);
                 let node =
                     node.ok_or_else(|| LinkFailure::Unreachable("unknown node".to_owned()))?;
-                router.links[at].transport = match open(&home.context, node, &home.session.client)?
-                {
-                    Start::Open(wire) => Transport::Open(wire, 0),
-                    Start::Opening(opening) => Transport::Opening(opening),
+                open(&home.context, node, &home.session.client)?
+            }
+        };
+        let transport = &mut router.links.unmarked(at).transport;
+        let wire = match start {
+            Start::Open(wire) => wire,
+            Start::Opening(mut opening) => {
+                let cx = &mut Context::from_waker(&link_events.waker);
+                let Poll::Ready(wire) = opening.as_mut().poll(cx) else {
+                    *transport = Transport::Opening(opening);
+                    return Ok(());
                 };
+                wire?
             }
-            let is_awaited = router.awaits_prompt_reply(at);
-            let link = &mut router.links[at];
-            if let Transport::Opening(opening) = &mut link.transport
-                && let Poll::Ready(wire) = opening.as_mut().poll(cx)
-            {
-                link.transport = Transport::Open(wire?, 0);
-                turn.must_repeat = true;
-            }
-            if let Transport::Open(wire, sent) = &mut link.transport {
-                wire.write(cx, &mut link.out, sent)?;
-                if let Wire::Trunk(wire) = wire {
-                    wire.set_awaited(is_awaited);
-                }
-            }
-            link.out.give_back(&mut home.context.buffers.borrow_mut());
-            Ok(())
-        });
+        };
+        match &wire {
+            Wire::Trunk(link) => link.attach(Weak::clone(&link_events.reader), &link_events.waker),
+            Wire::Socket(_) => link_events.waker.wake_by_ref(),
+        }
+        *transport = Transport::Open(wire, 0);
+        Ok(())
     }
 
     /// Tells the nodes of the request in flight that its client has left, so that they close their
@@ -198,9 +319,11 @@ impl Gateway {
         })
     }
 
-    /// Closes all links, and tells the nodes at once only if it matters to them.
+    /// Closes all links, and tells the nodes at once only if it matters to them. Otherwise the next
+    /// tick does.
     pub(super) fn close_links(&mut self) {
-        for link in &mut self.router.links {
+        self.home.context.ticks().request(EACH_TICK);
+        for link in self.router.links.iter_mut() {
             let is_quiet = link.is_quiet();
             if let Transport::Open(Wire::Trunk(mut link), _) = std::mem::take(&mut link.transport) {
                 link.is_quiet = is_quiet;
@@ -211,30 +334,32 @@ impl Gateway {
     /// The bytes that have arrived on trunks for this connection, and that the router does not want
     /// yet.
     pub(super) fn unread_bytes(&self) -> usize {
-        let unread = self.router.links.iter().map(|link| match &link.transport {
-            Transport::Open(Wire::Trunk(link), _) => link.unread(),
-            _ => 0,
-        });
-        unread.sum()
+        self.router
+            .links
+            .iter()
+            .filter_map(|it| it.transport.on_trunk())
+            .map(TrunkLink::unread)
+            .sum()
     }
 
-    /// Whether a read of this link is known to return no bytes.
-    pub(super) fn is_empty_link(&self, at: usize) -> bool {
-        let transport = &self.router.links[at].transport;
-        matches!(transport, Transport::Open(Wire::Trunk(link), _) if link.unread() == 0)
-    }
-
-    /// Calls `visit` with the index of each link to another node, and reports its failures.
+    /// Runs a step for the link at this index, and reports its failure.
     #[inline]
-    fn each_link(&mut self, mut visit: impl FnMut(&mut Gateway, usize) -> Result<(), LinkFailure>) {
-        for at in (HOME + 1..self.router.links.len()).rev() {
-            if let Err(failure) = visit(self, at) {
-                let client = self.home.session.client.shared.id;
-                let node = self.router.links[at].node;
-                tracing::debug!(client, %node, ?failure, "gateway link failed");
-                self.with_router(|router, cx| router.fail(at, &failure, cx));
-                self.turn.must_repeat = true;
-            }
+    fn visit(
+        &mut self,
+        at: usize,
+        step: impl FnOnce(&mut Gateway, usize) -> Result<(), LinkFailure>,
+    ) {
+        if let Err(failure) = step(self, at) {
+            self.fail_link(at, &failure);
         }
+    }
+
+    #[cold]
+    fn fail_link(&mut self, at: usize, failure: &LinkFailure) {
+        let client = self.home.session.client.shared.id;
+        let node = self.router.links[at].node;
+        tracing::debug!(client, %node, ?failure, "gateway link failed");
+        self.with_router(|router, cx| router.fail(at, failure, cx));
+        self.is_due = true;
     }
 }

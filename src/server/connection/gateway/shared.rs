@@ -2,7 +2,7 @@
 //!
 //! The worker's tick watches the cluster for them, so their number costs the control plane nothing.
 
-use std::cell::{Cell, RefCell, RefMut};
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -10,10 +10,12 @@ use std::sync::atomic::Ordering;
 use std::task::Waker;
 use std::time::{Duration, Instant};
 
+use tokio::io::ReadBuf;
+
 use crate::base::NodeId;
 use crate::cluster::state::{State, Why};
 use crate::engine::Worker;
-use crate::gateway::{Layout, Outages};
+use crate::gateway::{Layout, Outages, RoundPool};
 use crate::server::connection::WorkerContext;
 use crate::server::connection::trunk::outgoing::Trunks;
 use crate::server::ticks::EACH_TICK;
@@ -26,6 +28,7 @@ const READ_LEN: usize = 128 * 1024;
 pub(in crate::server) struct Gateways {
     layout: RefCell<Option<Rc<Layout>>>,
     pub(super) outages: Rc<RefCell<Outages>>,
+    pub(super) rounds: RefCell<RoundPool>,
     pub(in crate::server::connection) trunks: Trunks,
     /// Since when only this node has suspected each primary.
     cut_off_since: RefCell<BTreeMap<NodeId, Instant>>,
@@ -36,7 +39,7 @@ pub(in crate::server) struct Gateways {
     /// Since when the node has lacked a majority, its lease or its write quorum.
     lacking_since: Cell<Option<Instant>>,
     is_isolated: Cell<bool>,
-    read_buffer: RefCell<Vec<u8>>,
+    read_buffer: Cell<Vec<u8>>,
 }
 
 impl Gateways {
@@ -52,6 +55,12 @@ impl Gateways {
             *layout = Some(new);
         }
         layout.clone()
+    }
+
+    /// Whether the connections have been woken for a newer view than that of this layout.
+    #[inline]
+    pub(super) fn has_newer_layout(&self, layout: &Layout) -> bool {
+        self.woken_for.get() > layout.view.version
     }
 
     fn follow_outages(&self, layout: &Layout, worker: &mut Worker) {
@@ -73,10 +82,17 @@ impl Gateways {
         self.wakers.borrow_mut().remove(&client);
     }
 
-    pub(in crate::server::connection) fn read_buffer(&self) -> RefMut<'_, Vec<u8>> {
-        let mut buffer = self.read_buffer.borrow_mut();
-        buffer.resize(READ_LEN, 0);
-        buffer
+    /// Lends the buffer for one read. A nested call, for a socket link, gets a new one.
+    #[inline]
+    pub(in crate::server::connection) fn with_read_buffer<R>(
+        &self,
+        read: impl FnOnce(&mut ReadBuf<'_>) -> R,
+    ) -> R {
+        let mut buffer = self.read_buffer.take();
+        buffer.reserve_exact(READ_LEN);
+        let result = read(&mut ReadBuf::uninit(buffer.spare_capacity_mut()));
+        self.read_buffer.set(buffer);
+        result
     }
 
     /// Whether the connections must close, so that their load balancer chooses another node.

@@ -1,10 +1,8 @@
 //! A trunk from another node's gateway. Each of its links gets an ordinary connection.
 
 use std::cell::{Cell, RefCell};
-use std::future::poll_fn;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::task::Poll;
 use std::time::Duration;
 
 use super::{Shared, TrunkLink, drive, stall_max};
@@ -14,7 +12,7 @@ use crate::engine::Session;
 use crate::gateway::trunk::{LinkId, Side, Trunk};
 use crate::resp::Encoder;
 use crate::server::connection::endpoint::Endpoint;
-use crate::server::connection::{Connection, WorkerContext};
+use crate::server::connection::{Connection, WorkerContext, task};
 use crate::server::net::{Socket, Stream};
 use crate::server::ticks;
 use crate::server::workers::Order;
@@ -70,32 +68,33 @@ impl IncomingTrunk {
         let IncomingTrunk { socket, source } = *self;
         let Ok(stream) = socket.attach() else { return };
         let trunk = Rc::new(RefCell::new(Trunk::new(Side::Node)));
-        let silence = Cell::new(Duration::ZERO);
-        let serve_links = || {
-            silence.set(Duration::ZERO);
+        // `None` while no task watches the trunk.
+        let silence = Rc::new(Cell::new(None));
+        let serve_links = |_| {
             let opened = trunk.borrow_mut().take_opened();
             for (id, login) in opened {
                 source.serve_link(&trunk, id, &login, &context);
             }
+            if !trunk.borrow().is_idle() && silence.replace(Some(Duration::ZERO)).is_none() {
+                let watch = watch(Rc::clone(&trunk), Rc::clone(&silence), Rc::clone(&context));
+                tokio::task::spawn_local(watch);
+            }
         };
-        tokio::select! {
-            biased;
-            () = drive(stream, &trunk, &context, serve_links) => {}
-            () = until_stalled(&trunk, &silence, &context) => trunk.borrow_mut().lose(),
-        }
+        drive(stream, &trunk, &context, serve_links).await;
     }
 }
 
-/// Waits until a trunk with links has missed its gateway's heartbeats. A blocked link would
+/// Gives up a trunk with links that has missed its gateway's heartbeats. A blocked link would
 /// otherwise pop an element that no client gets. Only intervals that this worker has seen count, so
 /// its own long command is no silence.
-async fn until_stalled(trunk: &Shared, silence: &Cell<Duration>, context: &WorkerContext) {
-    while silence.get() <= stall_max(context.worker.borrow_mut().settings()) {
-        // A link opens only with input, and `drive` is polled before this.
-        let is_idle = || trunk.borrow().is_idle();
-        poll_fn(|_| if is_idle() { Poll::Pending } else { Poll::Ready(()) }).await;
+async fn watch(trunk: Shared, silence: Rc<Cell<Option<Duration>>>, context: Rc<WorkerContext>) {
+    while let Some(time) = silence.get() {
+        if time > stall_max(context.worker.borrow_mut().settings()) {
+            return trunk.borrow_mut().lose();
+        }
         context.ticks().sleep(ticks::period_of(WATCH_EVERY)).await;
-        silence.update(|time| if is_idle() { Duration::ZERO } else { time + WATCH_EVERY });
+        let is_used = !trunk.borrow().is_idle();
+        silence.update(|time| time.filter(|_| is_used).map(|time| time + WATCH_EVERY));
     }
 }
 
@@ -114,11 +113,16 @@ impl Source {
             }
         };
         session.out().serve_gateway();
-        let link = Endpoint::Link(TrunkLink::new(trunk, id));
-        let mut connection = Connection::on(link, session, Rc::clone(context));
+        let link = TrunkLink::new(trunk, id);
+        let context = Rc::clone(context);
+        // The box keeps the task's future small: every idle link pays for its size.
+        let session = Box::new(session);
         tokio::task::spawn_local(async move {
-            poll_fn(|cx| connection.poll(cx)).await;
-            drop(connection.end());
+            let connection = task::serve(|reader, waker| {
+                link.attach(reader, waker);
+                Connection::on(Endpoint::Link(link), *session, context)
+            });
+            drop(connection.await.end());
         });
     }
 

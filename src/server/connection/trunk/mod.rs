@@ -1,7 +1,8 @@
 //! The I/O of trunks: the task that moves a trunk's bytes, and the handle of a link on it.
 //!
 //! A link's write wakes the trunk's task, which runs after the worker's other ready tasks. So the
-//! requests or replies of many clients share one system call, without a timer.
+//! requests or replies of many clients share one system call, without a timer. In the other
+//! direction, the trunk's task runs each link's connection itself, for one time slice.
 
 mod budget;
 pub(in crate::server) mod incoming;
@@ -10,21 +11,25 @@ pub(super) mod outgoing;
 use std::cell::RefCell;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
-use std::rc::Rc;
-use std::task::{Context, Poll};
-use std::time::Duration;
+use std::rc::{Rc, Weak};
+use std::task::{Context, Poll, Waker};
+use std::time::{Duration, Instant};
 
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWrite};
 
 use self::budget::TrunkBudget;
 use super::{WorkerContext, yield_to_others};
+use crate::base::Millis;
 use crate::config::Settings;
-use crate::gateway::trunk::{End, LinkId, Trunk};
+use crate::gateway::trunk::{End, LinkId, Reader, Trunk};
 use crate::server::net::Stream;
+use crate::server::ticks::{self, Hold, Ticks};
 
 /// The least time after which TCP gives up a peer that acknowledges nothing.
 const SILENCE_MIN: Duration = Duration::from_secs(10);
 const RECOUNT_EVERY: Duration = Duration::from_millis(100);
+/// After this time in one turn, a trunk leaves its links' bytes to their own tasks.
+const TIME_SLICE: Duration = Duration::from_millis(1);
 
 type Shared = Rc<RefCell<Trunk>>;
 
@@ -34,12 +39,27 @@ pub(super) struct TrunkLink {
     id: LinkId,
     /// The node has nothing to do for the link, so its closing may wait for other output.
     pub is_quiet: bool,
-    is_awaited: bool,
+    /// Set while the link awaits a reply, because the ticks then watch the node for silence.
+    awaited: Option<Hold>,
 }
 
 impl TrunkLink {
     fn new(trunk: &Shared, id: LinkId) -> TrunkLink {
-        TrunkLink { trunk: Rc::clone(trunk), id, is_quiet: false, is_awaited: false }
+        TrunkLink { trunk: Rc::clone(trunk), id, is_quiet: false, awaited: None }
+    }
+
+    #[inline]
+    pub fn is(&self, trunk: &RefCell<Trunk>, id: LinkId) -> bool {
+        self.id == id && std::ptr::eq(&*self.trunk, trunk)
+    }
+
+    pub fn attach(&self, reader: Weak<dyn Reader>, waker: &Waker) {
+        self.trunk.borrow_mut().attach(self.id, reader, waker);
+    }
+
+    /// See [`Trunk::ask_if_quiet`].
+    pub fn ask_if_quiet(&self, now: Millis) -> Option<Millis> {
+        self.trunk.borrow_mut().ask_if_quiet(self.id, ticks::number(), now.0).map(Millis)
     }
 
     #[inline]
@@ -58,8 +78,9 @@ impl TrunkLink {
 
     /// See [`Trunk::set_awaited`].
     #[inline]
-    pub fn set_awaited(&mut self, is_awaited: bool) {
-        if std::mem::replace(&mut self.is_awaited, is_awaited) != is_awaited {
+    pub fn set_awaited(&mut self, is_awaited: bool, ticks: &Ticks) {
+        if self.awaited.is_some() != is_awaited {
+            self.awaited = is_awaited.then(|| ticks.hold());
             self.trunk.borrow_mut().set_awaited(self.id, is_awaited);
         }
     }
@@ -110,12 +131,13 @@ fn stall_max(settings: &Settings) -> Duration {
     silence_max(settings).max(settings.gateway_timeout.to_duration())
 }
 
-/// Moves a trunk's bytes until it is finished or lost. Calls `after_input` after each read.
+/// Moves a trunk's bytes until it is finished or lost. After each read, it tells `after_input`
+/// whether the peer was quiet.
 async fn drive(
     mut stream: Stream,
     trunk: &Shared,
     context: &WorkerContext,
-    mut after_input: impl FnMut(),
+    mut after_input: impl FnMut(bool),
 ) {
     let silence = silence_max(context.worker.borrow_mut().settings());
     drop(stream.keep_alive_within(silence).and_then(|()| stream.limit_retransmission(silence)));
@@ -126,9 +148,9 @@ async fn drive(
     let result = std::future::poll_fn(|cx| {
         trunk.borrow_mut().set_driver(cx.waker());
         let mut received = 0;
-        let is_drained = read(&mut stream, trunk, context, cx, |bytes| {
+        let is_drained = read(&mut stream, trunk, context, cx, |bytes, was_quiet| {
             received += bytes;
-            after_input();
+            after_input(was_quiet);
         })?;
         context.replicate_before_replies();
         let mut trunk = trunk.borrow_mut();
@@ -141,7 +163,8 @@ async fn drive(
             false => yield_to_others(cx).map(io::Result::Ok),
         }
     });
-    if let Err(error) = result.await {
+    // The runtime must not count the writes to clients against this task, which yields by itself.
+    if let Err(error) = tokio::task::unconstrained(result).await {
         let peer = stream.peer().map(|it| it.to_string()).unwrap_or_default();
         match error.kind() {
             io::ErrorKind::InvalidData => tracing::warn!(peer, %error, "trunk closed"),
@@ -160,25 +183,35 @@ fn read(
     trunk: &Shared,
     context: &WorkerContext,
     cx: &mut Context<'_>,
-    mut after_input: impl FnMut(usize),
+    mut after_input: impl FnMut(usize, bool),
 ) -> io::Result<bool> {
     if trunk.borrow().is_lost() {
         return Err(io::Error::other("its node is marked as failing, or does not answer"));
     }
-    for _ in 0..2 {
-        let mut buffer = context.gateways.read_buffer();
-        let mut buffer = ReadBuf::new(&mut buffer);
-        if Pin::new(&mut *stream).poll_read(cx, &mut buffer)?.is_pending() {
-            return Ok(true);
+    // A lone frame needs no clock.
+    let mut frames = 0;
+    let mut began = None;
+    let mut may_lend = || {
+        frames += 1;
+        frames == 1 || began.get_or_insert_with(Instant::now).elapsed() < TIME_SLICE
+    };
+    context.gateways.with_read_buffer(|buffer| {
+        for _ in 0..2 {
+            buffer.clear();
+            if Pin::new(&mut *stream).poll_read(cx, buffer)?.is_pending() {
+                return Ok(true);
+            }
+            if buffer.filled().is_empty() {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+            let was_quiet = trunk.borrow_mut().note_input(ticks::number());
+            let received = Trunk::deliver(trunk, buffer.filled(), &mut may_lend);
+            received
+                .map_err(|violation| io::Error::new(io::ErrorKind::InvalidData, violation.0))?;
+            after_input(buffer.filled().len(), was_quiet);
         }
-        if buffer.filled().is_empty() {
-            return Err(io::ErrorKind::UnexpectedEof.into());
-        }
-        let received = trunk.borrow_mut().receive(buffer.filled());
-        received.map_err(|violation| io::Error::new(io::ErrorKind::InvalidData, violation.0))?;
-        after_input(buffer.filled().len());
-    }
-    Ok(false)
+        Ok(false)
+    })
 }
 
 fn write(stream: &mut Stream, trunk: &mut Trunk, cx: &mut Context<'_>) -> io::Result<()> {

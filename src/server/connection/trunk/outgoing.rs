@@ -29,9 +29,6 @@ const _: () = assert!(TICK.as_millis() == silence::TICK.as_millis());
 const REDIAL_PAUSE: Duration = Duration::from_millis(20);
 /// A node that has rejected PEER TRUNK is asked again after this time: it may have been upgraded.
 const ASK_AGAIN_AFTER: Duration = Duration::from_secs(10);
-/// A trunk that has been silent for this many ticks must answer a probe before it takes a link.
-/// Requests that have not been sent can be retried, but those sent to a hung node cannot.
-const SILENT_TICKS_MAX: u64 = 2;
 /// A trunk with links is probed at this interval, so that both ends notice a silent failure.
 const HEARTBEAT_TICKS: u64 = EACH_SECOND;
 /// If a probe is unanswered for this many ticks, the next link gets a new trunk.
@@ -56,8 +53,7 @@ struct Outgoing {
     node: ViewNode,
     settings: Arc<Settings>,
     trunk: Shared,
-    /// The numbers of the ticks of the latest input, and of the next heartbeat.
-    heard_at: Cell<u64>,
+    /// The number of the tick of the next heartbeat.
     heartbeat_at: Cell<u64>,
     /// The worker's own ticks without an answer to a probe, so its delay is no silence of the peer.
     probe_ticks: Cell<u32>,
@@ -72,10 +68,6 @@ impl Outgoing {
         (&old.ip, old.port, old.tls_port) == (&node.ip, node.port, node.tls_port)
             && self.settings.tls_cluster == settings.tls_cluster
             && self.settings.has_secrets_of(settings)
-    }
-
-    fn is_silent(&self) -> bool {
-        ticks::number() >= self.heard_at.get() + SILENT_TICKS_MAX
     }
 
     fn has_bus_answered(&self, server: &Server) -> bool {
@@ -111,7 +103,7 @@ impl Trunks {
     ) -> Poll<Result<Access, String>> {
         let Some(outgoing) = self.find(context, node) else { return self.dial(context, node) };
         context.ticks().request(EACH_TICK);
-        if outgoing.is_silent() {
+        if outgoing.trunk.borrow().is_quiet(ticks::number()) {
             outgoing.trunk.borrow_mut().probe();
             return Poll::Pending;
         }
@@ -270,25 +262,24 @@ async fn carry(context: &WorkerContext, node: ViewNode, settings: Arc<Settings>,
     let Opened { dialled, name } = opened;
     let mut trunk = Trunk::new(Side::Gateway);
     trunk.name = name;
+    trunk.note_input(ticks::number());
     let trunks = &context.gateways.trunks;
     trunks.dials.borrow_mut().remove(&node.id);
     let outgoing = Rc::new(Outgoing {
         node,
         settings,
         trunk: Rc::new(RefCell::new(trunk)),
-        heard_at: Cell::new(ticks::number()),
         heartbeat_at: Cell::new(ticks::number() + HEARTBEAT_TICKS),
         probe_ticks: Cell::new(0),
         bus_answer: Cell::new(None),
     });
     context.ticks().request(EACH_TICK);
     trunks.open.borrow_mut().push(Rc::clone(&outgoing));
-    let on_input = || {
+    let on_input = |was_quiet| {
         outgoing.probe_ticks.set(0);
-        if outgoing.is_silent() {
+        if was_quiet {
             trunks.changed.notify_waiters();
         }
-        outgoing.heard_at.set(ticks::number());
     };
     drive(dialled.stream, &outgoing.trunk, context, on_input).await;
     context.ticks().request(EACH_TICK);
