@@ -32,4 +32,4 @@ pub use padded::CachePadded;
 pub use rng::Rng;
 pub use shared::SharedMap;
 pub use slot::{Slot, SlotSet};
-pub use time::Millis;
+pub use time::{ClockOffset, Millis};

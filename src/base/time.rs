@@ -1,10 +1,17 @@
-//! Wall-clock time as plain data. Only the drivers read the clock.
+//! Time as plain data. Only the drivers read the clock.
+//!
+//! There are two scales, which must not be compared with each other:
+//!
+//! - *Unix time* follows the system clock. It is for TTLs, stream IDs, the cluster and shard
+//!   protocols, and timestamps that are shown or stored.
+//! - *Monotonic time* equals Unix time at the start of the process, and ignores later steps of the
+//!   system clock. It is for periods, timeouts and ages.
 
 use std::fmt;
 use std::ops::{Add, Sub};
 use std::time::Duration;
 
-/// A point in Unix time, or a span of it, in milliseconds.
+/// A point in Unix time or monotonic time, or a span of time, in milliseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Millis(pub u64);
 
@@ -59,5 +66,23 @@ impl Sub for Millis {
 impl fmt::Display for Millis {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.fmt(f)
+    }
+}
+
+/// Monotonic time minus Unix time: the milliseconds by which the system clock has been set back
+/// since the start of the process.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ClockOffset(pub i64);
+
+impl ClockOffset {
+    #[inline]
+    #[must_use]
+    pub const fn monotonic(self, unix: Millis) -> Millis {
+        Millis(unix.0.saturating_add_signed(self.0))
+    }
+
+    #[must_use]
+    pub const fn unix(self, monotonic: Millis) -> Millis {
+        Millis(monotonic.0.saturating_add_signed(self.0.saturating_neg()))
     }
 }

@@ -58,7 +58,8 @@ impl<'a> Blocking<'a> {
     }
 }
 
-/// The owned form of a [`Blocking`], which the handler passes to the engine.
+/// The owned form of a [`Blocking`], which the handler passes to the engine. Its times are
+/// monotonic, whereas those of a [`Blocking`] are Unix times.
 #[derive(Debug)]
 pub struct BlockRequest {
     pub kind: Kind,
@@ -122,11 +123,11 @@ impl Ctx<'_> {
         self.effects.block_request = Some(BlockRequest {
             kind,
             names,
-            deadline,
+            deadline: deadline.map(|at| self.clock_offset.monotonic(at)),
             timeout_reply: otherwise,
             request,
             group,
-            retry_at,
+            retry_at: retry_at.map(|at| self.clock_offset.monotonic(at)),
         });
         Ok(Reply::Deferred)
     }

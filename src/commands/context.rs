@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crate::acl::Users;
-use crate::base::{Millis, Rng};
+use crate::base::{ClockOffset, Millis, Rng};
 use crate::cluster::ClusterView;
 use crate::config::Settings;
 use crate::config::table::MaxmemoryPolicy;
@@ -152,6 +152,8 @@ pub struct Ctx<'a> {
     pub now: Millis,
     /// The same reading in microseconds.
     pub unix_micros: u64,
+    /// Converts between that Unix time and monotonic time.
+    pub clock_offset: ClockOffset,
     /// The monotonic clock at the same moment.
     pub began: Instant,
     /// Reads the monotonic clock. Use it only to measure durations.
@@ -211,6 +213,13 @@ impl Ctx<'_> {
             Some(_) => self.server.served_databases(self.settings),
             None => self.server.loadable_databases(),
         }
+    }
+
+    /// [`Ctx::now`] in monotonic time, for timeouts and ages.
+    #[inline]
+    #[must_use]
+    pub fn monotonic_now(&self) -> Millis {
+        self.clock_offset.monotonic(self.now)
     }
 
     /// Sets the time of the following commands, and records whether the lease has expired by then.

@@ -46,13 +46,14 @@ impl Report {
 #[derive(Debug)]
 pub struct DurabilityRequest {
     pub need: Requirement,
+    /// In monotonic time.
     pub deadline: Option<Millis>,
     pub report: Report,
 }
 
 impl Ctx<'_> {
     /// Waits until `need` is met, then performs `report`. Does not wait if it is already met or if
-    /// blocking is not allowed.
+    /// blocking is not allowed. `deadline` is a Unix time.
     pub fn wait_durable(
         &mut self,
         need: Requirement,
@@ -75,6 +76,7 @@ impl Ctx<'_> {
         {
             self.server.log.append_if_active(GETACK);
         }
+        let deadline = deadline.map(|at| self.clock_offset.monotonic(at));
         self.effects.durability_request = Some(DurabilityRequest { need, deadline, report });
         Ok(Reply::Deferred)
     }

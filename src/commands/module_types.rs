@@ -30,12 +30,12 @@ impl Ctx<'_> {
         }
         let may_return = |name: &ReplicaName, closed_at: Millis| match (name, self.view) {
             (ReplicaName::Node(id), Some(view)) => {
-                let is_recent =
-                    self.now.since(closed_at).0 / 2 < self.settings.cluster_node_timeout.0;
+                let is_recent = self.monotonic_now().since(closed_at).0 / 2
+                    < self.settings.cluster_node_timeout.0;
                 let mut replicas = view.nodes.iter().filter(|node| node.is_replica);
                 replicas.any(|node| node.id == *id && (node.is_suspected || is_recent))
             }
-            _ => self.now.since(closed_at) < REPLICA_GONE_AFTER,
+            _ => self.monotonic_now().since(closed_at) < REPLICA_GONE_AFTER,
         };
         let name = match self.server.replication.old_replicas.lock().first(may_return) {
             Some(ReplicaName::Node(id)) => id.to_string(),

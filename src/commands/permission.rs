@@ -255,7 +255,7 @@ impl Ctx<'_> {
             CallContext::TopLevel if is_queueing || self.execution.is_some() => "multi",
             CallContext::TopLevel => "toplevel",
         };
-        DenialLog { server: self.server, client: self.client, context, now: self.now }
+        DenialLog { server: self.server, client: self.client, context, now: self.monotonic_now() }
     }
 }
 
@@ -265,6 +265,7 @@ pub struct DenialLog<'a> {
     pub client: &'a Client,
     /// `toplevel`, `multi` or `lua`.
     pub context: &'static str,
+    /// Monotonic time.
     pub now: Millis,
 }
 

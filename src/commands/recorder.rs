@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::{Ctx, Registered};
-use crate::base::Millis;
+use crate::base::{ClockOffset, Millis};
 use crate::config::Settings;
 use crate::resp::RawRequest;
 use crate::spec::Flags;
@@ -16,7 +16,9 @@ pub struct CommandRecorder<'a> {
     pub server: &'a Server,
     pub settings: &'a Settings,
     pub stats: &'a WorkerStats,
+    /// Unix time.
     pub now: Millis,
+    pub clock_offset: ClockOffset,
     /// The connection that sent the command.
     pub client: &'a ClientShared,
 }
@@ -30,6 +32,7 @@ impl Ctx<'_> {
             settings: self.settings,
             stats: self.stats,
             now: self.now,
+            clock_offset: self.clock_offset,
             client: &self.client.shared,
         }
     }

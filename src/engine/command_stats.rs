@@ -179,7 +179,7 @@ pub(super) fn record_batch(
     if let Some(command) = steps.last().and_then(|step| step.command) {
         account.client.record_command(command.index);
     }
-    let ended = account.now.0 + elapsed.as_millis() as u64;
+    let ended = account.clock_offset.monotonic(account.now).0 + elapsed.as_millis() as u64;
     account.client.last_active.store(ended, Ordering::Relaxed);
     if is_answered && account.is_slow(nanos) {
         let called = steps.iter().filter(|step| step.called);

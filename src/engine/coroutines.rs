@@ -133,7 +133,7 @@ impl Coroutines {
         worker: &mut Worker,
     ) -> Option<Progress> {
         suspended.limit_pushes(worker);
-        suspended.client.last_active.store(worker.clock.time().0.0, Ordering::Relaxed);
+        suspended.client.last_active.store(worker.clock.monotonic_now().0, Ordering::Relaxed);
         if suspended.client.is_killed() {
             worker.server.clients.confirm_kill(&suspended.client);
         }

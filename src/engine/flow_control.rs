@@ -26,7 +26,7 @@ impl Session {
         if self.write_turn.is_none() {
             let Some(request) = self.bytes_to_write(worker) else { return false };
             let server = &worker.server;
-            let now = worker.clock.time().0;
+            let now = worker.clock.monotonic_now();
             let writers = &server.replication.writers;
             let estimate = Estimate { request, excess: self.log_excess };
             self.write_turn = writers.enter(&server.log, &self.client.shared, estimate, now);

@@ -27,7 +27,7 @@ pub mod worker;
 pub use allocations::allocated_bytes;
 pub use apply::ParallelApply;
 pub use clients::evict_clients;
-pub use clock::{Clock, unix_millis, unix_time};
+pub use clock::{Clock, monotonic_millis, monotonic_time, unix_millis, unix_time};
 pub use coroutines::{Coroutines, Suspended};
 pub use eviction::{EvictionContext, EvictionDriver, needs_background_eviction};
 pub use expiry::{expire_step, may_expire};

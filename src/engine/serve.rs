@@ -53,7 +53,7 @@ impl Attempt {
 pub(super) fn under_locks(cx: &mut Ctx<'_>, clock: &Clock) -> bool {
     // Refresh the time, so that a key that expired during a long batch or transaction is not
     // served.
-    cx.set_time(clock.time().1);
+    cx.set_time(clock.unix_micros(clock.read()));
     while let Some(name) = cx.effects.ready.first().cloned() {
         let mut last = None;
         while let Some(waiter) = cx.server.waiters.next(&name, last.as_ref()) {

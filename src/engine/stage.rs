@@ -151,7 +151,7 @@ fn admit_suspendable(
     }
     let threshold = refs.settings.busy_reply_threshold;
     let limit = if threshold > Millis::ZERO { threshold } else { ENDLESS_AFTER };
-    let time = (refs.clock.time().0, limit);
+    let time = (refs.clock.unix_now(), limit);
     let older = reservations.precedence(&locks.scope(client.db), locks.ticket, time);
     older.map_or(Ok(()), |older| Err(Retry::Behind(older)))
 }
@@ -197,6 +197,7 @@ pub(super) fn enter<'a, 'b, R>(
         // The times, the view and the node's conditions are set under the slot locks.
         now: Millis::ZERO,
         unix_micros: 0,
+        clock_offset: clock.offset(),
         began: clock.base(),
         read_clock: clock::now,
         read_unix_clock: clock::unix_time,

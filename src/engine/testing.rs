@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 
 use super::{Clock, Progress, Session, Worker, unix_time};
-use crate::base::{KeyHasher, Millis, ReplId, Rng};
+use crate::base::{ClockOffset, KeyHasher, Millis, ReplId, Rng};
 use crate::cluster::ClusterView;
 use crate::commands::Table;
 use crate::config::Settings;
@@ -126,7 +126,7 @@ impl Local {
         let mut client = Client::new(shared, true);
         client.log_out(server.acl.users().default_user());
         let mut worker = Worker::new(index, Arc::clone(&server), Rng::from_seed(index as u64 + 1));
-        worker.clock = Clock::frozen(time);
+        worker.clock = Clock::frozen(time, ClockOffset::default());
         worker.table = table;
         Local { server, control_requests: queue, worker, session: Session::new(client), time }
     }
@@ -134,7 +134,14 @@ impl Local {
     /// Lets time pass for this connection.
     pub fn advance_clock(&mut self, time: Millis) {
         self.time += Duration::from_millis(time.0);
-        self.worker.clock = Clock::frozen(self.time);
+        self.worker.clock = Clock::frozen(self.time, self.worker.clock.offset());
+    }
+
+    /// Sets this connection's system clock back. No time passes.
+    pub fn set_clock_back(&mut self, step: Millis) {
+        self.time -= step.to_duration();
+        let offset = ClockOffset(self.worker.clock.offset().0 + step.0 as i64);
+        self.worker.clock = Clock::frozen(self.time, offset);
     }
 
     /// Switches this connection to the real clock.

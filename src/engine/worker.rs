@@ -113,9 +113,11 @@ impl Worker {
 
     /// The statistics recorder for a connection's commands, at the current time.
     pub(super) fn account<'a>(&'a mut self, client: &'a ClientShared) -> CommandRecorder<'a> {
-        let now = self.clock.time().0;
+        let now = self.clock.unix_now();
+        let clock_offset = self.clock.offset();
         let (_, WorkerRefs { lane, server, settings, .. }) = self.lend();
-        CommandRecorder { server, settings, stats: server.stats.worker(lane), now, client }
+        let stats = server.stats.worker(lane);
+        CommandRecorder { server, settings, stats, now, clock_offset, client }
     }
 
     /// Counts an error reply that is written outside a batch, at the end of a wait.

@@ -121,7 +121,7 @@ pub struct AclEntry {
     /// The command, key or channel.
     pub object: Vec<u8>,
     pub user: Vec<u8>,
-    /// The time of the latest denial.
+    /// The monotonic time of the latest denial.
     pub at: Millis,
     /// The client of the latest denial, as CLIENT LIST shows it.
     pub client: Vec<u8>,
@@ -144,7 +144,7 @@ impl AclEntry {
 #[derive(Clone, Debug)]
 pub struct LoggedDenial {
     pub id: u64,
-    /// The time of the first denial.
+    /// The monotonic time of the first denial.
     pub created: Millis,
     pub entry: AclEntry,
 }

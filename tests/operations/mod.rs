@@ -2,6 +2,7 @@
 //! recipes.
 
 mod chart;
+mod clock;
 mod compose;
 mod crash;
 mod drop_in;

@@ -42,6 +42,7 @@ fn acl_log(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let entries = cx.server.acl.log.newest(count);
     cx.out.array(entries.len());
     let id_mark = ids::mark(cx);
+    let now = cx.monotonic_now();
     for LoggedDenial { id, created, entry } in entries {
         let out = &mut *cx.out;
         out.map(10);
@@ -58,13 +59,13 @@ fn acl_log(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
             out.bulk(text);
         }
         out.bulk(b"age-seconds");
-        out.double(cx.now.since(entry.at).0 as f64 / 1000.0);
+        out.double(now.since(entry.at).0 as f64 / 1000.0);
         out.bulk(b"client-info");
         out.bulk(&ids::mark_line(entry.client, id_mark));
         let numbers = [
             ("entry-id", id),
-            ("timestamp-created", created.0),
-            ("timestamp-last-updated", entry.at.0),
+            ("timestamp-created", cx.clock_offset.unix(created).0),
+            ("timestamp-last-updated", cx.clock_offset.unix(entry.at).0),
         ];
         for (name, number) in numbers {
             out.bulk(name.as_bytes());

@@ -91,7 +91,8 @@ pub const CLIENT_INFO: Command = Command::new(
 
 fn client_info(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     cx.client.shared.record_command(args.command().index);
-    let mut line = ids::mark_line(describe(cx.table, &cx.client.shared, cx.now), ids::mark(cx));
+    let mut line =
+        ids::mark_line(describe(cx.table, &cx.client.shared, cx.monotonic_now()), ids::mark(cx));
     line.push(b'\n');
     cx.out.verbatim(*b"txt", &line);
     Ok(Reply::Written)

@@ -157,7 +157,10 @@ impl<'a> Filter<'a> {
         let clients = &cx.server.clients;
         let matches = |client: &ClientShared| {
             !(self.skips_me && client.id == me)
-                && self.tests.iter().all(|(test, wanted)| test.holds_for(client, cx.now) == *wanted)
+                && self
+                    .tests
+                    .iter()
+                    .all(|(test, wanted)| test.holds_for(client, cx.monotonic_now()) == *wanted)
         };
         let ids = self.tests.iter().find_map(|test| match test {
             (Test::Id(ids, _), true) => Some(ids),

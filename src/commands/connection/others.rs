@@ -104,7 +104,7 @@ fn client_list(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let mut text = Vec::new();
     let id_mark = ids::mark(cx);
     for client in listed {
-        text.extend(ids::mark_line(describe(cx.table, &client, cx.now), id_mark));
+        text.extend(ids::mark_line(describe(cx.table, &client, cx.monotonic_now()), id_mark));
         text.push(b'\n');
         // CLIENT LIST ID can repeat a client any number of times, so stop at the output limit.
         if !cx.out.fits(text.len()) {
@@ -259,7 +259,7 @@ fn client_pause(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     if cx.waits_for_reservation(Reservations::first) {
         return Ok(Reply::Written);
     }
-    let until = Millis(cx.now.0.saturating_add(millis));
+    let until = cx.monotonic_now() + Millis(millis);
     cx.post_control_request(Request::Pause(Some(Pause { until, writes_only })))
 }
 

@@ -122,7 +122,8 @@ fn act_as(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let login =
         Login { user: args.bytes()?, address: args.bytes()?, has_password: args.int()? != 0 };
     cx.client.shared.record_command(args.command().index);
-    login.apply(cx.server, cx.client, cx.now)?;
+    let now = cx.monotonic_now();
+    login.apply(cx.server, cx.client, now)?;
     cx.out.serve_gateway();
     Ok(Reply::Ok)
 }
@@ -311,7 +312,8 @@ pub const SCRIPT: Command = Command::new(
     },
     |cx, args| {
         check_session(cx)?;
-        let known = parse_sha(args.bytes()?).and_then(|sha| cx.server.scripts.find(&sha, cx.now));
+        let known = parse_sha(args.bytes()?)
+            .and_then(|sha| cx.server.scripts.find(&sha, cx.monotonic_now()));
         if known.is_none() {
             ScriptCache::of(cx).add(args.bytes()?, false, cx.lane, cx.settings)?;
         }

@@ -60,7 +60,7 @@ pub struct ScriptCache<'a> {
 impl<'a> ScriptCache<'a> {
     #[must_use]
     pub fn of(cx: &Ctx<'a>) -> ScriptCache<'a> {
-        ScriptCache { server: cx.server, table: cx.table, now: cx.now }
+        ScriptCache { server: cx.server, table: cx.table, now: cx.monotonic_now() }
     }
 
     /// Caches a script with an interpreter of the thread `lane`, and returns its digest. With

@@ -104,7 +104,7 @@ fn run_text(cx: &mut Ctx<'_>, args: &mut Args<'_>, only_reads: bool) -> CmdResul
     let server = cx.server;
     let lane = cx.lane;
     let mut lease = server.scripts.lend(lane, cx.settings.script_memory_max);
-    let known = match server.scripts.find(&sha, cx.now) {
+    let known = match server.scripts.find(&sha, cx.monotonic_now()) {
         Some(known) => Ok(known),
         None => ScriptCache::of(cx).compile(&mut lease.interpreter, sha, text, false),
     };
@@ -122,8 +122,9 @@ fn run_known(cx: &mut Ctx<'_>, args: &mut Args<'_>, only_reads: bool) -> CmdResu
     let lane = cx.lane;
     let mut lease = server.scripts.lend(lane, cx.settings.script_memory_max);
     let latest = lease.latest.as_ref();
-    if !latest.is_some_and(|(name, known)| same_bytes(name, text) && known.may_run_again(cx.now)) {
-        let known = parse_sha(text).and_then(|sha| server.scripts.find(&sha, cx.now));
+    let now = cx.monotonic_now();
+    if !latest.is_some_and(|(name, known)| same_bytes(name, text) && known.may_run_again(now)) {
+        let known = parse_sha(text).and_then(|sha| server.scripts.find(&sha, now));
         lease.latest = known.map(|known| (*text, known));
     }
     let result = match &lease.latest {

@@ -66,7 +66,8 @@ pub const SCRIPT_EXISTS: Command = Command::new(
 fn exists(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     cx.out.array(args.left());
     while args.left() > 0 {
-        let known = parse_sha(args.bytes()?).and_then(|sha| cx.server.scripts.find(&sha, cx.now));
+        let known = parse_sha(args.bytes()?)
+            .and_then(|sha| cx.server.scripts.find(&sha, cx.monotonic_now()));
         cx.out.int(i64::from(known.is_some()));
     }
     Ok(Reply::Written)
@@ -86,7 +87,8 @@ pub const SCRIPT_SHOW: Command = Command::new(
 );
 
 fn show(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    let known = parse_sha(args.bytes()?).and_then(|sha| cx.server.scripts.find(&sha, cx.now));
+    let known =
+        parse_sha(args.bytes()?).and_then(|sha| cx.server.scripts.find(&sha, cx.monotonic_now()));
     let known = known.ok_or(CmdError::text("NOSCRIPT No matching script."))?;
     cx.out.bulk(&known.text);
     Ok(Reply::Written)

@@ -137,7 +137,8 @@ impl Applier {
             let elapsed = clock.read().saturating_duration_since(began);
             let stats = server.stats.worker(lane);
             let client = &*client.shared;
-            let recorder = CommandRecorder { server, settings, stats, now, client };
+            let clock_offset = clock.offset();
+            let recorder = CommandRecorder { server, settings, stats, now, clock_offset, client };
             command_stats::record_batch(&recorder, &steps[..applied], elapsed, true);
             record_slots(&recorder, &job.round, items, &batch, elapsed);
         }

@@ -11,7 +11,7 @@ use crate::engine::wait::Wait;
 use crate::engine::worker::Worker;
 use crate::keyspace::{Precedence, Reservation, Work};
 use crate::spec::{CmdError, Flags};
-use crate::state::{ClientFlags, Mail, Server};
+use crate::state::{ClientFlags, Mail};
 
 /// The longest interval at which a request checks whether a script has become busy.
 const INTERVAL_MAX: Millis = Millis(200);
@@ -25,7 +25,7 @@ pub(super) fn wait(
     reservation: &Reservation,
 ) -> Option<CmdError> {
     let threshold = worker.settings().busy_reply_threshold;
-    let now = worker.clock.time().0;
+    let now = worker.clock.unix_now();
     let until = reservation.since + threshold;
     let command = admission::look_up(worker.table, session.requests.first(), None).ok()?;
     let is_told = reservation.work != Work::Transfer
@@ -39,26 +39,27 @@ pub(super) fn wait(
     // After the threshold, the intervals between attempts double, up to a limit.
     let until = is_told.then(|| until.max(now + now.since(until).clamp(Millis(1), INTERVAL_MAX)));
     let reservations = worker.server.keyspace.keyspace_lock().reservations();
-    park(session, until, |wake| reservations.notify_on_end(reservation, wake));
+    park(session, worker, until, |wake| reservations.notify_on_end(reservation, wake));
     None
 }
 
 /// Makes a script wait until an older request has had its turn.
 #[cold]
-pub(super) fn wait_behind(session: &mut Session, server: &Server, older: &Precedence) {
-    let queue = server.keyspace.keyspace_lock().reservations().queue();
-    park(session, Some(older.until), |wake| queue.notify_on_leave(older, wake));
+pub(super) fn wait_behind(session: &mut Session, worker: &Worker, older: &Precedence) {
+    let queue = worker.server.keyspace.keyspace_lock().reservations().queue();
+    park(session, worker, Some(older.until), |wake| queue.notify_on_leave(older, wake));
 }
 
-/// Postpones the next request. `register` gets the callback that ends the wait, and returns false
-/// if the wait is already over.
+/// Postpones the next request, at most until this Unix time. `register` gets the callback that ends
+/// the wait, and returns false if the wait is already over.
 fn park(
     session: &mut Session,
+    worker: &Worker,
     until: Option<Millis>,
     register: impl FnOnce(Box<dyn FnOnce() + Send>) -> bool,
 ) {
     session.client.set(ClientFlags::POSTPONED, true);
-    session.wait_for(Wait::Reservation(until));
+    session.wait_for(Wait::Reservation(until.map(|at| worker.clock.offset().monotonic(at))));
     let client = Arc::clone(&session.client.shared);
     if !register(Box::new(move || client.post(Mail::ReservationEnded))) {
         session.stop_waiting();

@@ -115,21 +115,18 @@ impl ExpiryAssist {
 /// Works on the backlog in proportion to `growth`, after a batch that began at `began`.
 #[cold]
 pub(super) fn assist(server: &Server, lane: usize, clock: &Clock, began: Instant, growth: u32) {
-    let started = clock.time().1;
+    let micros = || clock.unix_micros(clock.read());
+    let started = micros();
     let until = started + started.saturating_sub(clock.unix_micros(began)) + ASSIST_MICROS_MAX;
     let mut owed = u64::from(growth) * WORK_PER_BYTE;
     while let Some(swept) = expire_step(server, lane, clock) {
         owed = owed.saturating_sub(swept.progress.work());
-        if owed == 0 || !server.sweeper.pacer.has_backlog() || clock.time().1 >= until {
+        if owed == 0 || !server.sweeper.pacer.has_backlog() || micros() >= until {
             break;
         }
     }
-    let (now, ended) = clock.time();
-    server.record_latency(
-        "expire-cycle",
-        now,
-        Duration::from_micros(ended.saturating_sub(started)),
-    );
+    let took = Duration::from_micros(micros().saturating_sub(started));
+    server.record_latency("expire-cycle", clock.unix_now(), took);
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! In-process tests of sessions: ordering, rejections, waiting and suppressed replies.
 
 mod admission;
+mod clock_steps;
 mod fuzz;
 mod inside;
 mod logins;

@@ -72,7 +72,7 @@ impl Session {
     fn defer_replies(&mut self, worker: &mut Worker, deferred: DeferredReplies) {
         debug_assert!(self.wait.is_none() && !self.placeholders.are_open(), "first things first");
         let DeferredReplies { position, tenure, is_local, replies } = deferred;
-        let now = worker.clock.time().0;
+        let now = worker.clock.monotonic_now();
         let (_, refs) = worker.lend();
         let server = refs.server;
         let settings = refs.settings;

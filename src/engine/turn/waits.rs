@@ -34,14 +34,14 @@ impl Session {
         let waits = worker.server.keyspace.compressor().delays_imports();
         self.client.restores &= waits;
         if waits {
-            self.wait_for(Wait::Training(worker.clock.time().0 + RECHECK_AFTER));
+            self.wait_for(Wait::Training(worker.clock.monotonic_now() + RECHECK_AFTER));
         }
         waits
     }
 
     #[cold]
     fn is_waiting_until(&mut self, worker: &Worker, until: Option<Millis>) -> bool {
-        let ends = until.is_some_and(|until| until <= worker.clock.time().0);
+        let ends = until.is_some_and(|until| until <= worker.clock.monotonic_now());
         if ends {
             self.stop_waiting();
         }
@@ -50,7 +50,7 @@ impl Session {
 
     fn is_waiting_for_keys(&mut self, worker: &mut Worker, wakeup: Option<Wakeup>) -> bool {
         let Some(Wait::Keys(wait)) = &self.wait else { return false };
-        let now = worker.clock.time().0;
+        let now = worker.clock.monotonic_now();
         let is_over = wait.deadline.is_some_and(|deadline| deadline <= now);
         let is_due = wait.waiter.retry.as_ref().is_some_and(|retry| retry.take_if_due(now));
         let wakeup = match wakeup.max(is_due.then_some(Wakeup::Recheck)) {
@@ -94,7 +94,7 @@ impl Session {
 
     fn is_waiting_for_durability(&mut self, worker: &mut Worker, wakeup: Option<Wakeup>) -> bool {
         let Some(Wait::Durability(wait)) = &mut self.wait else { return false };
-        let now = worker.clock.time().0;
+        let now = worker.clock.monotonic_now();
         let (_, refs) = worker.lend();
         let durability = &refs.server.durability;
         match wait.next(wakeup, now, refs.settings, durability) {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use crate::base::Millis;
-use crate::engine::evict_clients;
+use crate::engine::{evict_clients, unix_millis};
 use crate::server::aof;
 use crate::server::memory::cgroup::MemoryLimit;
 use crate::server::memory::resources;
@@ -17,13 +17,9 @@ use crate::state::growth::GROWTH;
 use crate::state::metrics::memory::{Resources, growth_per_sample};
 use crate::state::{ClientFlags, Mail, Server};
 
-/// The interval between checks for idle connections.
-const IDLE_CHECK_EVERY: Millis = Millis(1000);
-
 /// Time-driven work of the control plane.
 #[derive(Default)]
 pub(in crate::server) struct Cron {
-    idle_checked: Millis,
     /// The resident size at the previous tick, and the total of [`GROWTH`] at the latest sample.
     resident: u64,
     growth: Option<u64>,
@@ -43,17 +39,18 @@ impl Cron {
         Cron { memory_limit, ..Cron::default() }
     }
 
-    /// Returns whether the workers must trim their caches.
+    /// Returns whether the workers must trim their caches. `now` is monotonic time.
     pub(in crate::server) fn tick(&mut self, server: &Arc<Server>, now: Millis) -> bool {
         sample_rates(server, now);
         self.memory_limit.iter_mut().for_each(|limit| limit.tick(server));
         server.log.release_unneeded();
         let is_second = ticks::number().is_multiple_of(EACH_SECOND);
-        let must_trim = self.sample_memory(server, now, is_second)
+        let unix = unix_millis();
+        let must_trim = self.sample_memory(server, unix, is_second)
             && thread_caches::divide_budget(server, is_second);
-        record_memory(server, now);
+        record_memory(server, unix);
         if server.hot_keys.is_running() {
-            server.hot_keys.stop_if_due(server.moment(now));
+            server.hot_keys.stop_if_due(server.moment(unix));
         }
         self.direct_allocator(server);
         let is_replica = server.conditions.load().contains(Condition::REPLICA);
@@ -64,8 +61,7 @@ impl Cron {
         }
         server.clients.retry_evictions();
         evict_clients(server, &server.settings.load());
-        if now.since(self.idle_checked) >= IDLE_CHECK_EVERY {
-            self.idle_checked = now;
+        if is_second {
             close_idle(server, now);
             if let Some(migrate_client) = server.migrate_client.get() {
                 migrate_client.close_idle();

@@ -9,7 +9,7 @@ use super::{ControlLoop, answer_to};
 use super::{acl, unsupported};
 use crate::config::shared::swap_settings;
 use crate::config::{SetError, Setting, Settings};
-use crate::engine::unix_millis;
+use crate::engine::{monotonic_millis, unix_millis};
 use crate::resp::Value;
 use crate::server::files::dir;
 use crate::server::memory::compression::warn_if_turned_off;
@@ -114,7 +114,7 @@ const HOOKS: &[ConfigHook<ControlLoop>] = &[
             let _ = node.server.read_memory(unix_millis());
         }
         node.server.apply_settings(Arc::clone(&change.after));
-        node.server.refresh_role(unix_millis());
+        node.server.refresh_role(monotonic_millis());
     }),
     ConfigHook::applying(|node, change| {
         acl::apply_requirepass(&node.server, change.pairs, &change.before, &change.after);

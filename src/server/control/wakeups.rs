@@ -75,7 +75,8 @@ impl<'a> Wakeups<'a> {
         &self.sleepers.autopilot
     }
 
-    /// Wakes the threads that have work. With `must_trim`, all workers get the tick.
+    /// Wakes the threads that have work. With `must_trim`, all workers get the tick. `now` is
+    /// monotonic time.
     pub(super) fn tick(&mut self, server: &Server, now: Millis, must_trim: bool) {
         let settings = server.settings();
         let before = self.settings.replace(Arc::clone(&settings));
@@ -89,7 +90,7 @@ impl<'a> Wakeups<'a> {
 
         let Sleepers { aof, background, budget, compression, defrag, .. } = self.sleepers;
         aof.wake_if_due(has_new_settings);
-        background.wake_if_due(now, must_flush);
+        background.wake_if_due(self.clock.unix_now(), must_flush);
         compression.wake_if_due(ticks::number().is_multiple_of(EACH_SECOND));
         defrag.wake_if_due(server);
         if has_new_settings {
@@ -104,7 +105,7 @@ impl<'a> Wakeups<'a> {
 
     /// Whether the system clock has been set since this last returned true.
     fn has_clock_stepped(&mut self) -> bool {
-        let derived = Duration::from_micros(self.clock.time().1);
+        let derived = Duration::from_micros(self.clock.unix_micros(self.clock.read()));
         let has_stepped = derived.abs_diff(unix_time()) >= CLOCK_STEP_MIN;
         if has_stepped {
             self.clock.resync();

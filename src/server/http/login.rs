@@ -9,7 +9,7 @@ use hyper::header;
 
 use super::message::Request;
 use crate::acl::{DEFAULT_USER, User};
-use crate::engine::unix_millis;
+use crate::engine::monotonic_millis;
 use crate::state::Server;
 use crate::state::acl::{AclEntry, Reason};
 
@@ -57,7 +57,7 @@ pub(super) fn log_in(
             context: "http",
             object: b"AUTH".to_vec(),
             user: name.clone(),
-            at: unix_millis(),
+            at: monotonic_millis(),
             client: format!("id=0 addr={} {NO_CLIENT}", request.peer).into_bytes(),
         };
         server.acl.log.add(entry, server.settings.load().acllog_max_len as usize);

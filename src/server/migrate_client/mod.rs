@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use self::transfer::Resolver;
 use super::net::{Socket, link_config, tls};
 use crate::base::{Millis, Slot};
-use crate::engine::unix_time;
+use crate::engine::monotonic_time;
 use crate::resp::client::encode_command;
 use crate::state::Server;
 use crate::state::control::migrate_client::{
@@ -78,7 +78,7 @@ impl migrate_client::MigrateClient for ConnectionPool {
     }
 
     fn close_idle(&self) {
-        let now = unix_time();
+        let now = monotonic_time();
         self.idle.lock().retain(|_, open| now.saturating_sub(open.used) < IDLE_MAX);
     }
 }
@@ -113,7 +113,7 @@ impl ConnectionPool {
     }
 
     fn keep(&self, to: &MigrateTarget<'_>, mut connection: Connection) {
-        connection.used = unix_time();
+        connection.used = monotonic_time();
         let mut idle = self.idle.lock();
         if idle.len() >= CONNECTIONS_MAX {
             idle.pop_first();
@@ -164,7 +164,12 @@ fn connect(to: &MigrateTarget<'_>) -> Result<Connection, Failure> {
             _ => Failure::Write,
         }
     })?;
-    Ok(Connection { socket: BufReader::new(socket), db: None, timeout: None, used: unix_time() })
+    Ok(Connection {
+        socket: BufReader::new(socket),
+        db: None,
+        timeout: None,
+        used: monotonic_time(),
+    })
 }
 
 /// Sends all requests, then reads all answers.
@@ -245,7 +250,7 @@ fn broken(outcome: MigrateOutcome, failure: Failure, error: &io::Error) -> Broke
 
 /// Reads one reply without its line ending. All commands sent here have one-line replies.
 fn read_line(socket: &mut BufReader<Socket>, timeout: Duration) -> io::Result<String> {
-    let until = unix_time() + timeout;
+    let until = monotonic_time() + timeout;
     let mut line = Vec::new();
     while line.last() != Some(&b'\n') {
         let room = ANSWER_BYTES_MAX.saturating_sub(line.len() as u64);
@@ -254,7 +259,7 @@ fn read_line(socket: &mut BufReader<Socket>, timeout: Duration) -> io::Result<St
             return Err(ErrorKind::UnexpectedEof.into());
         }
         socket.by_ref().take(room.min(available as u64)).read_until(b'\n', &mut line)?;
-        if unix_time() > until {
+        if monotonic_time() > until {
             return Err(ErrorKind::TimedOut.into());
         }
     }

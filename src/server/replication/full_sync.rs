@@ -15,7 +15,7 @@ use tokio::sync::mpsc::{Receiver, Sender, channel};
 
 use super::role::change_within;
 use crate::base::{Millis, ReplId, Rng, SlotSet};
-use crate::engine::unix_millis;
+use crate::engine::monotonic_millis;
 use crate::persist::rdb::file::{FileWriter, Header, ReplicationPoint};
 use crate::persist::rdb::{Dialect, Target, VERSION};
 use crate::replication::role::Input;
@@ -115,7 +115,7 @@ impl FullSyncs {
     /// Queues a replica, and starts its full sync at once if that is due.
     pub(super) fn enroll(self: &Arc<Self>, waiting: Waiting) {
         self.state.lock().waiting.push(waiting);
-        self.start_if_due(unix_millis());
+        self.start_if_due(monotonic_millis());
     }
 
     /// Whether replicas wait for a later call of [`FullSyncs::start_if_due`].

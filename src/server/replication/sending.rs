@@ -8,7 +8,7 @@ use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::time::timeout;
 
 use crate::base::Millis;
-use crate::engine::unix_millis;
+use crate::engine::monotonic_millis;
 use crate::state::Server;
 
 /// Bytes written at once.
@@ -33,12 +33,12 @@ pub(super) async fn send<S: AsyncWrite + Unpin>(
     mut bytes: &[u8],
     is_kept: impl Fn(Millis) -> bool,
 ) -> Result<(), Unsent> {
-    let mut taken = unix_millis();
+    let mut taken = monotonic_millis();
     while !bytes.is_empty() {
         let piece = &bytes[..bytes.len().min(PIECE_BYTES)];
         let Ok(written) = timeout(LOOK_EVERY, stream.write(piece)).await else {
             let time_limit = Millis::from_secs(u64::from(server.settings.load().repl_timeout));
-            if unix_millis().since(taken) > time_limit && !is_kept(time_limit) {
+            if monotonic_millis().since(taken) > time_limit && !is_kept(time_limit) {
                 return Err(Unsent::Stalled);
             }
             continue;
@@ -47,7 +47,7 @@ pub(super) async fn send<S: AsyncWrite + Unpin>(
         if count == 0 {
             return Err(io::Error::from(io::ErrorKind::WriteZero).into());
         }
-        taken = unix_millis();
+        taken = monotonic_millis();
         bytes = &bytes[count..];
         server.stats.net_repl_out_bytes.fetch_add(count as u64, Ordering::Relaxed);
     }

@@ -14,7 +14,7 @@ use std::time::Duration;
 use crate::base::SlotSet;
 use crate::config::Settings;
 use crate::config::table::MaxmemoryPolicy;
-use crate::engine::{unix_millis, unix_time};
+use crate::engine::{monotonic_time, unix_millis};
 use crate::keyspace::snapshot::Count;
 use crate::keyspace::{Chunk, Clock, Encode, KeyspaceGuard, SnapshotIter};
 use crate::persist::aof::CommandEncoder;
@@ -254,9 +254,9 @@ fn apply_save_delay(server: &Server, keys: u64, has_ended: impl Fn() -> bool) {
         return;
     }
     let micros = keys.saturating_mul(delay.max(1) as u64) / delay.min(-1).unsigned_abs();
-    let until = unix_time() + Duration::from_micros(micros);
-    while unix_time() < until && !has_ended() && setting() == delay {
-        std::thread::sleep(RETRY.min(until.saturating_sub(unix_time())));
+    let until = monotonic_time() + Duration::from_micros(micros);
+    while monotonic_time() < until && !has_ended() && setting() == delay {
+        std::thread::sleep(RETRY.min(until.saturating_sub(monotonic_time())));
     }
 }
 
@@ -269,10 +269,9 @@ pub(in crate::server) fn yield_core() {
     thread_local! {
         static WORKS_SINCE: Cell<Duration> = const { Cell::new(Duration::ZERO) };
     }
-    let worked = unix_time().checked_sub(WORKS_SINCE.get());
-    if worked.is_none_or(|worked| worked >= TIME_SLICE) {
+    if monotonic_time().saturating_sub(WORKS_SINCE.get()) >= TIME_SLICE {
         std::thread::yield_now();
-        WORKS_SINCE.set(unix_time());
+        WORKS_SINCE.set(monotonic_time());
     }
 }
 

@@ -12,7 +12,7 @@ use crate::base::Millis;
 use crate::base::error::with_causes;
 use crate::config::Settings;
 use crate::config::kind::SavePoint;
-use crate::engine::unix_millis;
+use crate::engine::{monotonic_millis, unix_millis};
 use crate::resp::Value;
 use crate::server::control::answer_to;
 use crate::spec::{CmdError, CmdResult};
@@ -65,6 +65,8 @@ pub(in crate::server) struct Saver {
     running: Option<Running>,
     /// The save to start when the running one has ended.
     next: Option<Purpose>,
+    /// The monotonic time of the latest successful save, or of the start.
+    saved_at: Millis,
     /// When the latest save was preempted. Its retry waits, so that memory can be released.
     preempted_at: Option<Millis>,
     /// The clients whose FLUSHALL gets its reply when the running save has ended.
@@ -79,6 +81,7 @@ impl Saver {
         Saver {
             running: None,
             next: None,
+            saved_at: monotonic_millis(),
             preempted_at: None,
             flushers: Vec::new(),
             ended,
@@ -226,7 +229,7 @@ impl Saver {
         if self.is_busy(server) || server.conditions.load().intersects(postpones) {
             return;
         }
-        self.preempted_at.take_if(|at| now.0.abs_diff(at.0) > RETRY_AFTER.0);
+        self.preempted_at.take_if(|at| now.since(*at) > RETRY_AFTER);
         if self.preempted_at.is_some() {
             return;
         }
@@ -236,7 +239,8 @@ impl Saver {
         }
         let changes = server.persistence.unsaved(server.stats.sum(|worker| &worker.dirty));
         let saves = *server.persistence.saves.lock();
-        if let Some(point) = reached(&server.settings.load().save, &saves, changes, now) {
+        let settings = server.settings();
+        if let Some(point) = reached(&settings.save, &saves, self.saved_at, changes, now) {
             tracing::info!(changes, seconds = point.seconds, "save point reached: saving");
             self.begin(server, Purpose::Background);
         }
@@ -255,9 +259,9 @@ impl Saver {
         let ended = self.ended.clone();
         {
             let mut saves = server.persistence.saves.lock();
-            saves.began = Some(unix_millis());
+            saves.began = Some(monotonic_millis());
             saves.in_background = matches!(purpose, Purpose::Background);
-            saves.last_try = unix_millis();
+            saves.last_try = monotonic_millis();
             saves.count += u64::from(matches!(purpose, Purpose::Background | Purpose::Client(_)));
         }
         if matches!(purpose, Purpose::Background) {
@@ -283,9 +287,12 @@ impl Saver {
     ) -> AfterSave {
         let Some(Running { purpose, .. }) = self.running.take() else { return AfterSave::Continue };
         record_result(server, &purpose, &ending);
+        if ending.is_ok() {
+            self.saved_at = monotonic_millis();
+        }
         let is_unattended = matches!(purpose, Purpose::Background | Purpose::Flush(_));
         if is_unattended && matches!(ending, Err(SaveError::Preempted)) {
-            self.preempted_at = Some(unix_millis());
+            self.preempted_at = Some(monotonic_millis());
             self.schedule();
         }
         self.flushers.drain(..).for_each(|flusher| flusher.reply(Ok(Value::ok())));
@@ -315,13 +322,19 @@ impl Saver {
 
 /// The save point that `changes` changes since the last save have reached, unless the retry delay
 /// after a failure is still running.
-fn reached(points: &[SavePoint], saves: &Saves, changes: u64, now: Millis) -> Option<SavePoint> {
+fn reached(
+    points: &[SavePoint],
+    saves: &Saves,
+    saved_at: Millis,
+    changes: u64,
+    now: Millis,
+) -> Option<SavePoint> {
     if saves.last_failed && now.since(saves.last_try) <= RETRY_AFTER {
         return None;
     }
     let is_reached = |point: &SavePoint| {
         changes >= u64::from(point.changes).max(1)
-            && now.since(saves.last_saved) > Millis::from_secs(u64::from(point.seconds))
+            && now.since(saved_at) > Millis::from_secs(u64::from(point.seconds))
     };
     points.iter().copied().find(is_reached)
 }
@@ -332,7 +345,7 @@ fn record_result(server: &Server, purpose: &Purpose, ending: &Result<Saved, Save
     let began = saves.began.take();
     let in_background = matches!(purpose, Purpose::Background);
     if in_background {
-        saves.last_secs = began.map(|began| unix_millis().since(began).as_secs());
+        saves.last_secs = began.map(|began| monotonic_millis().since(began).as_secs());
     }
     match ending {
         Ok(saved) => {
@@ -345,7 +358,7 @@ fn record_result(server: &Server, purpose: &Purpose, ending: &Result<Saved, Save
             if began.is_some_and(|began| began > off_since) {
                 server.aof.has_newer_snapshot.store(true, Ordering::Release);
             }
-            let millis = began.map_or(0, |began| unix_millis().since(began).0);
+            let millis = began.map_or(0, |began| monotonic_millis().since(began).0);
             tracing::info!(bytes = saved.bytes, millis, "DB saved on disk");
             if in_background {
                 tracing::info!("Background saving terminated with success");
@@ -381,8 +394,9 @@ mod tests {
     fn save_point_is_reached_at_its_change_count() {
         let points =
             [SavePoint { seconds: 60, changes: 100 }, SavePoint { seconds: 10, changes: 0 }];
-        let saves = Saves { last_saved: LAST, ..Saves::default() };
-        let reached = |changes, millis| reached(&points, &saves, changes, LAST + Millis(millis));
+        let saves = Saves::default();
+        let reached =
+            |changes, millis| reached(&points, &saves, LAST, changes, LAST + Millis(millis));
         assert_eq!(reached(100, 60_001), Some(points[0]));
         assert_eq!(reached(99, 60_001), Some(points[1]));
         assert_eq!(reached(100, 60_000), Some(points[1]), "not yet");
@@ -393,9 +407,9 @@ mod tests {
     #[test]
     fn failed_save_delays_the_next_attempt() {
         let points = [SavePoint { seconds: 1, changes: 1 }];
-        let failed =
-            Saves { last_saved: LAST, last_try: LAST, last_failed: true, ..Saves::default() };
-        let reached = |saves: &Saves, millis| reached(&points, saves, 1, LAST + Millis(millis));
+        let failed = Saves { last_try: LAST, last_failed: true, ..Saves::default() };
+        let reached =
+            |saves: &Saves, millis| reached(&points, saves, LAST, 1, LAST + Millis(millis));
         assert_eq!((reached(&failed, 5_000), reached(&failed, 5_001)), (None, Some(points[0])));
         let fine = Saves { last_failed: false, ..failed };
         assert_eq!(reached(&fine, 5_000), Some(points[0]));

@@ -23,7 +23,7 @@ use super::connection::{Connection, WorkerContext, gateway};
 use super::net::{Socket, tls};
 use super::replication::Replicator;
 use crate::base::{Millis, Rng};
-use crate::engine::{Session, Worker, unix_millis};
+use crate::engine::{Session, Worker, monotonic_millis};
 use crate::state::clients::client::{Counting, Origin};
 use crate::state::growth::GROWTH;
 use crate::state::{Client, ClientShared, Server, WorkerStats};
@@ -175,7 +175,7 @@ fn serve(
     spawn: impl FnOnce(Connection),
 ) {
     let server = Arc::clone(&context.worker.borrow().server);
-    let now = unix_millis();
+    let now = monotonic_millis();
     GROWTH.add(NEW_SOCKET_BYTES);
     let shared = Arc::new(ClientShared::new(server.clients.next_id(), origin, now));
     server.clients.insert(Arc::clone(&shared));

@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::runtime::RuntimeMetrics;
 
 use crate::base::Millis;
-use crate::engine::unix_millis;
+use crate::engine::monotonic_millis;
 use crate::server::connection::WorkerContext;
 use crate::server::memory::resources::{ThreadCache, thread_cpu_micros};
 use crate::server::ticks::{self, EACH_SECOND, Ticks};
@@ -80,7 +80,7 @@ pub(super) async fn run(context: Rc<WorkerContext>) {
         let stats = context.balancer.stats();
         let (user, system) = thread_cpu_micros();
         stats.busy_micros.store(busy.as_micros() as u64, Relaxed);
-        stats.ticked_at.store(unix_millis().0, Relaxed);
+        stats.ticked_at.store(monotonic_millis().0, Relaxed);
         stats.cpu_user_micros.store(user, Relaxed);
         stats.cpu_system_micros.store(system, Relaxed);
         let server = &context.worker.borrow().server;

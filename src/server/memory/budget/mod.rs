@@ -23,7 +23,7 @@ pub(in crate::server) use self::load::{LoadBudget, StreamBudget};
 use super::cgroup::Usage;
 use super::resources::{self, ResidentSize};
 use crate::base::Millis;
-use crate::engine::unix_millis;
+use crate::engine::{monotonic_millis, unix_millis};
 use crate::replication::flow_control::FlowState;
 use crate::state::account::ACCOUNT;
 use crate::state::conditions::Condition;
@@ -266,7 +266,7 @@ impl Driver {
             let earned = rate.saturating_mul(elapsed.0) / 1000 + verdict.released;
             Credit { earned, burst: earned.max(rate / 10) }
         });
-        server.replication.writers.pace(&server.log, credit, unix_millis());
+        server.replication.writers.pace(&server.log, credit, monotonic_millis());
     }
 
     /// Publishes the usage, and warns once when memory outside the process has taken the room.

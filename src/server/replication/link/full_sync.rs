@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 
 use super::PrimaryLink;
 use crate::base::ReplId;
-use crate::engine::unix_millis;
+use crate::engine::monotonic_millis;
 use crate::keyspace::KeyspaceGuard;
 use crate::persist::rdb::{Version, noting_ambiguity};
 use crate::replication::role::{Input, LinkStatus, Transfer};
@@ -45,7 +45,7 @@ impl PrimaryLink {
                 let total = body.total();
                 let received = body.received();
                 upstream.transfer =
-                    Some(Transfer { total, received, last_received: unix_millis() });
+                    Some(Transfer { total, received, last_received: monotonic_millis() });
             }
         };
         let mut diskless = async_load::is_wanted(&server, id);

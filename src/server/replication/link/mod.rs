@@ -24,7 +24,7 @@ use super::receive::{LinkError, Wire};
 use super::role::change;
 use crate::base::error::with_causes;
 use crate::base::{Millis, ReplId, Rng};
-use crate::engine::{Worker, unix_millis};
+use crate::engine::{Worker, monotonic_millis};
 use crate::replication::Handshake;
 use crate::replication::handshake::{Action, Failure, HandshakeParams, Input, REPLY_LIMIT};
 use crate::replication::role::{self, Failover, LinkStatus, Role};
@@ -96,7 +96,7 @@ impl PrimaryLink {
             }
             let was_up = self.with_role(|role| role.is_linked());
             let reason = with_causes(&cut);
-            let now = unix_millis();
+            let now = monotonic_millis();
             self.with_role(|role| {
                 // INFO prints the reason, which may contain text from the primary.
                 let printable = reason.replace(char::is_control, " ").chars().take(300).collect();
@@ -121,7 +121,7 @@ impl PrimaryLink {
                 continue;
             }
             if cut.is_lasting() {
-                let pause = self.backoff.pause(unix_millis());
+                let pause = self.backoff.pause(monotonic_millis());
                 let seconds = pause.as_secs();
                 tracing::error!(
                     seconds,
@@ -166,8 +166,8 @@ impl PrimaryLink {
     }
 
     fn set_link(&self, link: LinkStatus) {
-        self.with_role(|role| role.set_link(link, unix_millis()));
-        self.server.refresh_role(unix_millis());
+        self.with_role(|role| role.set_link(link, monotonic_millis()));
+        self.server.refresh_role(monotonic_millis());
     }
 
     fn timeout(&self) -> Duration {
@@ -227,7 +227,8 @@ impl PrimaryLink {
 
     async fn handshake(&mut self, wire: &mut Wire) -> Result<SyncMode, LinkError> {
         let mut actions = Vec::new();
-        let mut machine = Handshake::start(unix_millis(), self.handshake_params(), &mut actions);
+        let mut machine =
+            Handshake::start(monotonic_millis(), self.handshake_params(), &mut actions);
         loop {
             for action in std::mem::take(&mut actions) {
                 match action {
@@ -254,13 +255,13 @@ impl PrimaryLink {
                 }
             }
             if let Some(line) = wire.take_line()? {
-                machine.step(unix_millis(), Input::Line(&line), &mut actions);
+                machine.step(monotonic_millis(), Input::Line(&line), &mut actions);
                 self.server.replication.origin.set(machine.primary_kind());
                 continue;
             }
             match timeout(HANDSHAKE_TICK, wire.read()).await {
                 Ok(read) => drop(read?),
-                Err(_) => machine.step(unix_millis(), Input::Tick, &mut actions),
+                Err(_) => machine.step(monotonic_millis(), Input::Tick, &mut actions),
             }
         }
     }

@@ -6,7 +6,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::primary_info::Answer;
 use super::{PrimaryLink, RETRY};
 use crate::base::{Millis, NoRoom};
-use crate::engine::unix_millis;
+use crate::engine::{monotonic_millis, unix_millis};
 use crate::replication::handshake::REPLY_LIMIT;
 use crate::replication::shortage::{Observation, OwnFiles, Retry, Shortage, Stopped, Wait};
 use crate::server::replication::async_load;
@@ -29,7 +29,7 @@ impl PrimaryLink {
 
     async fn watch(&mut self, mut shortage: Shortage) -> Retry {
         let Shortage { stopped, no_room, .. } = shortage;
-        let pause = Millis::from_secs(self.backoff.pause(unix_millis()).as_secs());
+        let pause = Millis::from_secs(self.backoff.pause(monotonic_millis()).as_secs());
         let mut wait = Wait::new(stopped, no_room, pause);
         let began = Instant::now();
         let mut answer = Answer::Unavailable;

@@ -19,7 +19,7 @@ use super::PrimaryLink;
 use super::batches::Batches;
 use crate::base::Millis;
 use crate::config::table::Fsync;
-use crate::engine::unix_millis;
+use crate::engine::monotonic_millis;
 use crate::engine::{ParallelApply, Progress, Session};
 use crate::replication::WritePosition;
 use crate::replication::catch_up::CatchUp;
@@ -63,7 +63,7 @@ impl StreamState {
     /// Whether the primary has been silent for too long. That time does not run while the buffer
     /// `is_full`, because nothing is read then.
     fn has_timed_out(&mut self, wire: &Wire, is_full: bool) -> bool {
-        let now = unix_millis();
+        let now = monotonic_millis();
         if is_full {
             self.last_received = now;
         }
@@ -85,7 +85,7 @@ impl PrimaryLink {
             session: Session::of_primary(client),
             parallel: ParallelApply::default(),
             catch_up: CatchUp::default(),
-            last_received: unix_millis(),
+            last_received: monotonic_millis(),
             failure: None,
             is_drained: false,
         };
@@ -216,7 +216,7 @@ impl PrimaryLink {
     ) {
         let threshold = self.server.settings.load().replica_parallel_apply_lag;
         state.catch_up.record(count as u64, has_waited, threshold);
-        let now = unix_millis();
+        let now = monotonic_millis();
         state.last_received = now;
         self.server.stats.net_repl_in_bytes.fetch_add(count as u64, Ordering::Relaxed);
         state.session.client.shared.last_active.store(now.0, Ordering::Relaxed);
@@ -302,7 +302,8 @@ struct RegisteredLink {
 impl RegisteredLink {
     fn enter(server: &Arc<Server>, stream: &Stream) -> Result<RegisteredLink, LinkError> {
         let origin = stream.origin(&stream.peer()?);
-        let client = Arc::new(ClientShared::new(server.clients.next_id(), origin, unix_millis()));
+        let client =
+            Arc::new(ClientShared::new(server.clients.next_id(), origin, monotonic_millis()));
         server.clients.insert(Arc::clone(&client));
         let awaits_disk = Cell::new(false);
         let requested = Cell::new(0);

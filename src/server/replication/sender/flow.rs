@@ -8,7 +8,7 @@ use tokio::time::sleep;
 
 use super::{End, ReplicaSender};
 use crate::base::Millis;
-use crate::engine::unix_millis;
+use crate::engine::monotonic_millis;
 use crate::replication::LogReader;
 use crate::replication::flow_control::{FlowState, Observation, Policy};
 use crate::replication::lag_meter::LagMeter;
@@ -67,7 +67,7 @@ impl ReplicaSender<'_> {
     /// Steps the pacer and publishes its permit. Returns the current time.
     pub(super) fn pace(&self) -> Millis {
         let server = self.server;
-        let now = unix_millis();
+        let now = monotonic_millis();
         let Some(sent) = self.sent() else { return now };
         let end = server.log.end();
         let lag = self.lag.get();
@@ -92,7 +92,7 @@ impl ReplicaSender<'_> {
 
     /// Updates the lag with an acknowledgement of `offset`.
     pub(super) fn measure_lag(&self, offset: u64) {
-        let now = unix_millis();
+        let now = monotonic_millis();
         let mut meter = self.meter.borrow_mut();
         if self.sent().is_some() {
             meter.record(now, self.server.log.end());

@@ -9,7 +9,7 @@ use tokio::sync::mpsc::Receiver;
 use tokio::time::timeout;
 
 use super::{CHUNK_BYTES, End, ReplicaSender, TICK};
-use crate::engine::unix_millis;
+use crate::engine::monotonic_millis;
 use crate::replication::LogReader;
 use crate::replication::sync::{Phase, SyncRequest};
 use crate::replication::transfer::Framing;
@@ -30,7 +30,7 @@ impl ReplicaSender<'_> {
         // Read the count first: the replica may load the RDB and acknowledge it very soon.
         let before = self.acks.get();
         self.enter(Phase::WaitStart);
-        let (waiting, mut events) = Waiting::new(&self.announced, unix_millis());
+        let (waiting, mut events) = Waiting::new(&self.announced, monotonic_millis());
         self.replicator.full_syncs.enroll(waiting);
         self.replicator.ticks.request(EACH_TICK);
         let started = self.next_event(write, &mut events, true).await?;
@@ -94,7 +94,7 @@ impl ReplicaSender<'_> {
                 // stalls the others that share this snapshot.
                 Some(Event::Chunk(bytes)) => {
                     send(self.server, write, &bytes, |_| false).await?;
-                    self.last_sent.set(unix_millis());
+                    self.last_sent.set(monotonic_millis());
                 }
                 Some(Event::File(file)) => {
                     self.set_phase(Phase::SendBulk);

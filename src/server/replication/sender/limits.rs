@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 
 use super::{End, ReplicaSender};
 use crate::base::Millis;
-use crate::engine::unix_millis;
+use crate::engine::monotonic_millis;
 use crate::replication::lag_limits::Limits;
 use crate::replication::role::DisconnectedReplica;
 use crate::server::ticks::EACH_SECOND;
@@ -14,7 +14,7 @@ impl ReplicaSender<'_> {
     pub(super) async fn watch_limits(&self) -> End {
         loop {
             self.ticks.sleep(EACH_SECOND).await;
-            let now = unix_millis();
+            let now = monotonic_millis();
             let behind = self.behind();
             let limits = self.limits();
             self.client.output_bytes.store(behind, Ordering::Relaxed);
@@ -72,7 +72,7 @@ impl ReplicaSender<'_> {
         if let Some(place) = place {
             place.allow(self.limits().retained_for_disconnected(self.behind()));
             let (ip, port) = self.address();
-            let disconnected = DisconnectedReplica { ip, port, place, since: unix_millis() };
+            let disconnected = DisconnectedReplica { ip, port, place, since: monotonic_millis() };
             self.server.replication.lock().disconnected.push(disconnected);
         }
     }

@@ -6,8 +6,8 @@ use tokio::io::AsyncReadExt;
 
 use super::{End, ReplicaSender};
 use crate::base::number::parse_i64;
-use crate::engine::Session;
 use crate::engine::unix_millis;
+use crate::engine::{Session, monotonic_millis};
 use crate::replication::flow_control::FlowState;
 use crate::replication::lag_meter::ReplicaLag;
 use crate::replication::old_replicas::ReplicaName;
@@ -27,10 +27,10 @@ impl ReplicaSender<'_> {
             match read.read_buf(&mut session.parser().spare()).await {
                 Ok(0) => return End::Closed,
                 Ok(_) => {
-                    self.client.last_active.store(unix_millis().0, Ordering::Relaxed);
-                    self.last_received.set(unix_millis());
+                    self.client.last_active.store(monotonic_millis().0, Ordering::Relaxed);
+                    self.last_received.set(monotonic_millis());
                     // A replica that is loading its full sync sends only keepalives.
-                    self.update_entry(|replica| replica.last_received = unix_millis());
+                    self.update_entry(|replica| replica.last_received = monotonic_millis());
                 }
                 Err(error) => return End::Broken(error),
             }
@@ -94,7 +94,7 @@ impl ReplicaSender<'_> {
             node: self.announced.node,
             acknowledged: 0,
             on_disk: 0,
-            last_received: unix_millis(),
+            last_received: monotonic_millis(),
             lag: ReplicaLag::default(),
             flow: FlowState::Off,
         };
@@ -106,33 +106,33 @@ impl ReplicaSender<'_> {
             .map_or_else(|| ReplicaName::Address(self.name()), ReplicaName::Node);
         let is_old = self.announced.is_old_redpoll();
         self.server.replication.old_replicas.lock().open(name, self.client.id, is_old);
-        self.server.refresh_role(unix_millis());
+        self.server.refresh_role(monotonic_millis());
     }
 
     /// Removes the replica from the role's list.
     pub(super) fn leave(&self) {
-        self.server.replication.lock().remove_replica(self.client.id, unix_millis());
-        self.server.replication.old_replicas.lock().close(self.client.id, unix_millis());
+        self.server.replication.lock().remove_replica(self.client.id, monotonic_millis());
+        self.server.replication.old_replicas.lock().close(self.client.id, monotonic_millis());
         self.server.durability.forget_replica(self.client.id);
         self.server.replication.writers.forget_replica(
             &self.server.log,
             self.client.id,
-            unix_millis(),
+            monotonic_millis(),
         );
-        self.server.refresh_role(unix_millis());
+        self.server.refresh_role(monotonic_millis());
     }
 
     pub(super) fn set_phase(&self, phase: Phase) {
         self.update_entry(|replica| {
-            (replica.phase, replica.last_received) = (phase, unix_millis())
+            (replica.phase, replica.last_received) = (phase, monotonic_millis())
         });
-        self.server.refresh_role(unix_millis());
+        self.server.refresh_role(monotonic_millis());
     }
 
     /// Records an acknowledgement from the replica.
     fn acknowledge(&self, applied: u64, on_disk: Option<u64>) {
         let updated = self.update_entry(|replica| {
-            replica.acknowledge(unix_millis(), applied, on_disk);
+            replica.acknowledge(monotonic_millis(), applied, on_disk);
             (replica.phase, replica.acknowledged, replica.on_disk)
         });
         if let Some((Phase::Online, applied, on_disk)) = updated {

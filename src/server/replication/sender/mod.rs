@@ -33,7 +33,7 @@ use super::Replicator;
 use super::sending::{Unsent, send};
 use crate::acl::User;
 use crate::base::Millis;
-use crate::engine::{Session, unix_millis};
+use crate::engine::{Session, monotonic_millis};
 use crate::replication::flow_control::Pacer;
 use crate::replication::lag_limits::Lag;
 use crate::replication::lag_meter::LagMeter;
@@ -130,7 +130,7 @@ pub(in crate::server) async fn serve_replica(
         user: session.client.user.clone(),
         announced: *session.client.announced.clone(),
         ask,
-        last_received: Cell::new(unix_millis()),
+        last_received: Cell::new(monotonic_millis()),
         acks: Cell::new(0),
         acked: Notify::new(),
         start: Cell::new(None),
@@ -138,8 +138,8 @@ pub(in crate::server) async fn serve_replica(
         acknowledged_offset: Cell::new(0),
         lag: Cell::default(),
         meter: RefCell::default(),
-        pacer: RefCell::new(Pacer::new(unix_millis())),
-        last_sent: Cell::new(unix_millis()),
+        pacer: RefCell::new(Pacer::new(monotonic_millis())),
+        last_sent: Cell::new(monotonic_millis()),
         is_loading: Cell::new(false),
         place: RefCell::default(),
         dataset: server.memory.load().allocated,
@@ -253,9 +253,9 @@ impl ReplicaSender<'_> {
     /// Writes all of `bytes`. A replica reads nothing while it loads its full sync. It stays
     /// connected as long as it sends keepalives and stays within its output buffer limit.
     async fn write(&self, write: &mut SharedStream, bytes: &[u8]) -> Result<(), End> {
-        let is_alive = |timeout| unix_millis().since(self.last_received.get()) <= timeout;
+        let is_alive = |timeout| monotonic_millis().since(self.last_received.get()) <= timeout;
         send(self.server, write, bytes, is_alive).await?;
-        self.last_sent.set(unix_millis());
+        self.last_sent.set(monotonic_millis());
         Ok(())
     }
 }

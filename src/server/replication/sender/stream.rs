@@ -12,7 +12,7 @@ use super::output::{ReplicaOutput, StreamStart, UNDER_WAY_MAX};
 use super::{CHUNK_BYTES, End, ReplicaSender};
 use crate::base::Millis;
 use crate::commands::cluster::propagate_open_slots;
-use crate::engine::unix_millis;
+use crate::engine::monotonic_millis;
 use crate::replication::LogReader;
 use crate::replication::lag_limits::Lag;
 use crate::server::net::SharedStream;
@@ -63,7 +63,7 @@ impl ReplicaSender<'_> {
                     Poll::Pending => break,
                 }
             }
-            let now = unix_millis();
+            let now = monotonic_millis();
             let since = *full_since.get_or_insert(now);
             registration.take_if(|_| now.since(since) >= FULL_MAX);
             // A replica that loads its full sync reads nothing, but sends keepalives.
@@ -82,7 +82,7 @@ impl ReplicaSender<'_> {
 
     /// Records that the socket has taken the log from `before` to `sent`.
     fn record_progress(&self, reader: &LogReader, before: u64, sent: u64) {
-        self.last_sent.set(unix_millis());
+        self.last_sent.set(monotonic_millis());
         reader.advance_to(self.delivered_offset(sent).max(reader.offset()));
         let mut lag = self.lag.get();
         lag.record(self.behind());

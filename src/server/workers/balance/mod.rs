@@ -14,7 +14,7 @@ pub(in crate::server) use self::policy::Usage;
 use self::policy::{FULL, Load, Policy, Target};
 use crate::base::{CachePadded, Millis};
 use crate::config::table::MoveConnections;
-use crate::engine::unix_millis;
+use crate::engine::monotonic_millis;
 use crate::server::workers::{Order, WorkerHandle};
 use crate::state::{Server, WorkerStats};
 
@@ -51,7 +51,7 @@ struct Report {
 
 impl Board {
     fn idlest(&self, server: &Server, asking: usize, now: u64) -> Option<Target> {
-        let ticked_min = unix_millis().since(TICK_AGE_MAX).0;
+        let ticked_min = monotonic_millis().since(TICK_AGE_MAX).0;
         let is_available = |(worker, report): &(usize, &CachePadded<Report>)| {
             *worker != asking
                 && server.stats.worker(*worker).ticked_at.load(Ordering::Relaxed) > ticked_min

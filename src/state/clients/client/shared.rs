@@ -34,6 +34,7 @@ pub struct ClientShared {
     pub loopback: bool,
     pub tls: bool,
     pub counting: Counting,
+    /// The monotonic times of the connection's start and of its latest activity.
     pub created: Millis,
     pub last_active: AtomicU64,
     /// Number of the latest command in the command table.
