@@ -9,9 +9,10 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 
 use tokio::runtime::Builder;
+use tokio::sync::watch::Sender;
 
 use super::accept::listeners::Listeners;
-use super::aof::{AppendOnly, Incomplete};
+use super::aof::{self, AppendOnly, Incomplete};
 use super::autopilot::shared::store::{Store, Unreadable};
 use super::background::BackgroundThread;
 use super::bus::{Bus, BusError};
@@ -152,13 +153,15 @@ fn serve(loaded: Loaded, mode: Mode) -> Result<(), StartError> {
     acl::load_at_start(&server, &server.settings())?;
     shared_config::start(&server, overlay);
     let loads_aof = set_initial_role(&server);
+    let accepts_clients = Sender::new(!delays_clients(&server));
     let compression = CompressionThread::start(&server).map_err(StartError::Thread)?;
     let replication = ReplicationThread::start(Arc::clone(&server)).map_err(StartError::Thread)?;
     let membership =
         hard_state.map(|file| StandaloneMember::new(&server, replication.replicator(), file));
     let (workers, threads) = start_workers(&server, replication.replicator())?;
     let mut sleepers = Sleepers {
-        aof: AppendOnly::start(&server, loads_aof).map_err(StartError::Thread)?,
+        aof: AppendOnly::start(&server, loads_aof, accepts_clients.clone())
+            .map_err(StartError::Thread)?,
         background: BackgroundThread::start(Arc::clone(&server)).map_err(StartError::Thread)?,
         defrag: DefragThread::start(&server).map_err(StartError::Thread)?,
         budget: BudgetThread::start(&server).map_err(StartError::Thread)?,
@@ -168,7 +171,8 @@ fn serve(loaded: Loaded, mode: Mode) -> Result<(), StartError> {
         autopilot: Arc::default(),
     };
     let run_control = prepare_control()?;
-    let listeners = Listeners::start(Arc::clone(&server), Arc::clone(&workers), listeners);
+    let listeners =
+        Listeners::start(Arc::clone(&server), Arc::clone(&workers), listeners, accepts_clients);
     log_listening(&server, workers.len(), &where_to);
     let control = ControlLoop {
         server: Arc::clone(&server),
@@ -286,6 +290,15 @@ fn set_initial_role(server: &Server) -> bool {
         server.log_if_wanted();
     }
     loads_aof
+}
+
+/// Whether the first clients wait for the startup load instead of getting LOADING. They do if there
+/// is nothing to load, because the node then only has to open or create its files.
+fn delays_clients(server: &Server) -> bool {
+    let settings = server.settings();
+    server.conditions.load().contains(Condition::LOADING)
+        && (settings.ignores_snapshot() || snapshot::is_keyless(server, &snapshot::path(server)))
+        && (!settings.appendonly || aof::is_keyless(server))
 }
 
 /// Makes the node a replica if its settings or `nodes.conf` name a primary, and returns whether

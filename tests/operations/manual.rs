@@ -115,7 +115,7 @@ fn tutorial_works_as_printed() {
     }
 }
 
-/// Delays the creation of the AOF, during which a node reports that it is loading.
+/// Delays the creation of the AOF, during which a node accepts no client.
 const SLOW_FIRST_AOF: &str = r#"
 #include <fcntl.h>
 #include <string.h>

@@ -155,3 +155,18 @@ fn stale_aof_does_not_override_a_newer_snapshot() {
     server.restart();
     assert_eq!(server.client().run("EXISTS new newer").int(), 2);
 }
+
+/// The harness sends PING as soon as the port is open, so INFO would count a LOADING error.
+#[test]
+fn node_with_nothing_to_load_never_replies_loading() {
+    let absent = support::free_port().to_string();
+    for directives in [&ALWAYS[..], &["--replicaof", "127.0.0.1", &absent]] {
+        let mut server = TestServer::stopped(Kind::Redpoll, directives);
+        for start in ["first", "second"] {
+            server.restart();
+            let errors = server.client().run("INFO errorstats").text();
+            assert!(!errors.contains("LOADING"), "{start} start with {directives:?}: {errors}");
+            server.stop();
+        }
+    }
+}

@@ -26,15 +26,18 @@ pub(in crate::server) struct Listeners {
     tcp: [Group; Service::ALL.len()],
     /// The Unix socket stays open for the life of the process.
     unix: Group,
+    accepts_clients: watch::Sender<bool>,
 }
 
 impl Listeners {
     /// Starts accepting on `listeners`. All files that the node needs from the start must be open
-    /// by now, because `maxclients` is lowered to fit the remaining descriptors.
+    /// by now, because `maxclients` is lowered to fit the remaining descriptors. Until
+    /// `accepts_clients` is true, only the HTTP port accepts.
     pub(in crate::server) fn start(
         server: Arc<Server>,
         workers: Arc<[WorkerHandle]>,
         listeners: Vec<Listener>,
+        accepts_clients: watch::Sender<bool>,
     ) -> Listeners {
         let descriptors = Descriptors::count(&server);
         let settings = server.settings.load_full();
@@ -55,9 +58,15 @@ impl Listeners {
             http: HttpThread::default(),
             tcp: Default::default(),
             unix: Group::default(),
+            accepts_clients,
         };
         listeners.into_iter().for_each(|listener| started.accept_on(listener));
         started
+    }
+
+    /// Accepts the clients that have waited for the end of the startup.
+    pub(in crate::server) fn accept_clients(&self) {
+        self.accepts_clients.send_replace(true);
     }
 
     /// Keeps descriptors reserved for the node's peers; see [`Descriptors::tick`].
@@ -121,7 +130,8 @@ impl Listeners {
         if listener.service() == Some(Service::Http) {
             return self.http.serve(admitter, listener, stop);
         }
-        let acceptor = Acceptor { listener, admitter, stop };
+        let accepts_clients = self.accepts_clients.subscribe();
+        let acceptor = Acceptor { listener, admitter, stop, accepts_clients };
         self.admitter.workers[ACCEPTING_WORKER].order(Order::Accept(acceptor));
     }
 }

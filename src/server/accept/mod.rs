@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::sync::watch;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use super::connection::reserved::Permit;
 use super::net::listen::Service;
@@ -22,6 +22,10 @@ use crate::state::clients::registry::FULL;
 
 /// Pause after running out of file descriptors or memory, instead of spinning on the same error.
 const EXHAUSTED_PAUSE: Duration = Duration::from_millis(50);
+
+/// The longest time for which a starting node without data lets clients wait. If its disk stalls
+/// for longer, they get LOADING, and an operator can reach the node.
+const STARTUP_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// The minimum interval between log lines about failed accepts.
 const ERROR_LOG_INTERVAL: Duration = Duration::from_secs(10);
@@ -47,11 +51,14 @@ pub(super) struct Acceptor {
     pub admitter: Admitter,
     /// Becomes true when this listener is to close.
     pub stop: watch::Receiver<bool>,
+    /// Until this is true, new connections wait in the kernel's queue.
+    pub accepts_clients: watch::Receiver<bool>,
 }
 
 impl Acceptor {
     pub(super) async fn run(self) {
-        let Acceptor { listener, admitter, mut stop } = self;
+        let Acceptor { listener, admitter, mut stop, mut accepts_clients } = self;
+        drop(timeout(STARTUP_WAIT_MAX, accepts_clients.wait_for(|&accepts| accepts)).await);
         tokio::select! {
             biased;
             _ = stop.wait_for(|&stop| stop) => {}

@@ -171,6 +171,12 @@ impl AofDir {
         Ok(names)
     }
 
+    /// The paths of all [`AofDir::files`], and that of a single-file AOF, which may not exist.
+    pub(super) fn data_paths(&self) -> Result<Vec<PathBuf>, AofDirError> {
+        let names = self.files()?;
+        Ok(names.iter().map(|name| self.file(name)).chain([self.old_file.clone()]).collect())
+    }
+
     /// The error for a data file `name` without a manifest.
     pub(super) fn without_manifest(&self, name: &[u8]) -> AofDirError {
         let name = String::from_utf8_lossy(name).into_owned();

@@ -24,6 +24,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 
+use tokio::sync::watch::Sender;
+
 use self::dir::{AofDir, AofDirError};
 use self::load::{LoadError, Loaded, Loader};
 use self::writer::Writer;
@@ -55,11 +57,16 @@ pub(super) struct AppendOnly {
 
 impl AppendOnly {
     /// Starts the thread. With `load`, it first loads the dataset. If that fails the process exits,
-    /// rather than run without data that its operator considers durable.
+    /// rather than run without data that its operator considers durable. After the load, the thread
+    /// sets `accepts_clients`.
     ///
     /// # Errors
     /// If the thread cannot be spawned, or there is no working directory.
-    pub(super) fn start(server: &Arc<Server>, load: bool) -> io::Result<AppendOnly> {
+    pub(super) fn start(
+        server: &Arc<Server>,
+        load: bool,
+        accepts_clients: Sender<bool>,
+    ) -> io::Result<AppendOnly> {
         let directory = AofDir::of(&server.settings.load())?;
         let mut writer = Writer::new(Arc::clone(server), directory)?;
         let handle_server = Arc::clone(server);
@@ -84,6 +91,7 @@ impl AppendOnly {
                     }
                     Err(error) => give_up(&error),
                 }
+                accepts_clients.send_replace(true);
             }
             writer.run(&until, &own_wakeup)
         };
@@ -144,6 +152,12 @@ pub(super) fn remove_leftovers(settings: &Settings) {
     if paths.iter().any(|path| path.exists()) && directory.lock().is_ok() {
         paths.iter().for_each(|path| super::files::leftovers::remove_unless_locked(path));
     }
+}
+
+/// Whether the AOF is missing, or has neither keys nor commands.
+pub(super) fn is_keyless(server: &Server) -> bool {
+    let paths = AofDir::of(&server.settings.load()).ok().and_then(|it| it.data_paths().ok());
+    paths.is_some_and(|paths| paths.iter().all(|path| snapshot::is_keyless(server, path)))
 }
 
 /// Loads the dataset and continues appending to the files that it came from.

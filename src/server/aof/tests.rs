@@ -189,6 +189,26 @@ fn replies_stop_waiting_for_a_stalled_write_until_a_write_is_fast() {
 }
 
 #[test]
+fn aof_is_keyless_until_it_has_a_write() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let (mut local, mut writer) = node_with_writer(directory.path());
+    let server = Arc::clone(&local.server);
+    let quit = AtomicBool::new(false);
+    assert!(is_keyless(&server));
+    begin(&server, &mut writer, &quit).expect("an empty AOF");
+    assert!(is_keyless(&server));
+    local.check("SET key value => +OK");
+    writer.round(&quit);
+    assert!(!is_keyless(&server));
+    server.aof.request_rewrite(false);
+    eventually("a rewrite", || {
+        writer.round(&quit);
+        !server.aof.is_rewriting()
+    });
+    assert!(!is_keyless(&server));
+}
+
+#[test]
 fn info_reports_loading_for_as_long_as_clients_are_refused() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut local = restart(directory.path());

@@ -14,7 +14,7 @@ pub(super) use file::save;
 pub(super) use file::{RdbFile, SaveError, Saved, finish, header, path, start};
 pub(super) use fill::{Done, Filled, Host, Source, Target, fill};
 pub(super) use load::{LoadError, load_for_aof, parse_stored_log};
-pub(super) use probe::{holds_keys, may_keep, validate, version_of};
+pub(super) use probe::{holds_keys, is_keyless, may_keep, validate, version_of};
 pub(super) use saver::{AfterSave, Saver, update_write_block};
 
 use crate::state::Server;

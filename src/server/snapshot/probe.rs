@@ -1,14 +1,18 @@
 //! Checks of an RDB file that load nothing.
 
-use std::fs::File;
-use std::io::Seek;
+use std::fs::{self, File};
+use std::io::{ErrorKind, Seek};
 use std::os::unix::fs::FileExt;
+use std::path::Path;
 
 use super::iter::yield_core;
 use crate::commands::limits_of;
 use crate::persist::rdb::file::{LoadOptions, Outcome, Record, Sink, load};
 use crate::persist::rdb::{Fault, RdbError, Version};
 use crate::state::Server;
+
+/// A larger file counts as having keys without a look, because its first key may be huge.
+const KEYLESS_BYTES_MAX: u64 = 64 * 1024;
 
 /// A sink that stops at the first key.
 struct Probe {
@@ -39,6 +43,17 @@ pub(in crate::server) fn holds_keys(server: &Server, file: &mut File) -> Result<
     let mut probe = Probe { holds_keys: false };
     let outcome = read(server, file, &mut probe);
     if probe.holds_keys { Ok(true) } else { outcome.map(|outcome| outcome.keys > 0) }
+}
+
+/// Whether a data file is missing, empty, or a small RDB without keys.
+pub(in crate::server) fn is_keyless(server: &Server, path: &Path) -> bool {
+    match fs::metadata(path) {
+        Ok(found) if !found.is_file() || found.len() > KEYLESS_BYTES_MAX => false,
+        Ok(found) if found.len() == 0 => true,
+        Ok(_) => File::open(path)
+            .is_ok_and(|mut file| matches!(holds_keys(server, &mut file), Ok(false))),
+        Err(error) => error.kind() == ErrorKind::NotFound,
+    }
 }
 
 /// A sink that validates an RDB and keeps nothing.

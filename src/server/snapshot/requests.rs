@@ -40,6 +40,7 @@ impl ControlLoop {
         }
         loaded?;
         self.server.conditions.set(Condition::LOADING, false);
+        self.listeners.accept_clients();
         Ok(true)
     }
 
