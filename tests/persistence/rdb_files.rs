@@ -235,3 +235,18 @@ fn cache_profile_without_persistence_ignores_and_keeps_a_snapshot() {
     primary.restart();
     assert_eq!(primary.client().run("GET old").text(), "1");
 }
+
+#[test]
+fn reload_without_a_file_fails_and_keeps_the_keys() {
+    let server = TestServer::start(&["--enable-debug-command", "yes"]);
+    server.client().check(
+        "SET key saved => +OK
+        DEBUG RELOAD NOSAVE => Error trying to load
+        DEBUG RELOAD NOSAVE NOFLUSH => Error trying to load
+        GET key => saved
+        SAVE => +OK
+        SET key unsaved => +OK
+        DEBUG RELOAD NOSAVE => +OK
+        GET key => \"saved\"",
+    );
+}

@@ -1,7 +1,7 @@
 //! Loading a dataset from a file.
 
 use std::fs::File;
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, Seek};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -116,7 +116,7 @@ fn load(server: &Server, options: SnapshotLoadOptions<'_>) -> Result<Option<File
 /// running snapshot has ended. A file that it has not saved itself is validated first. Blocks.
 ///
 /// # Errors
-/// If saving or loading fails.
+/// If saving or loading fails. A missing or invalid file changes no key.
 pub(in crate::server) fn reload(
     server: &Arc<Server>,
     how: Reload,
@@ -134,8 +134,13 @@ pub(in crate::server) fn reload(
     if how.save {
         let saved = save_exclusive(server, &guard).map_err(|error: SaveError| Box::new(error))?;
         server.persistence.record_saved(saved.changes);
-    } else if let Ok(mut file) = File::open(path(server)) {
+    }
+    let path = path(server);
+    let unreadable = |cause| LoadError::Read { path: path.display().to_string(), cause };
+    let mut file = File::open(&path).map_err(unreadable)?;
+    if !how.save {
         validate(server, &mut file)?;
+        file.rewind().map_err(unreadable)?;
     }
     if how.flush {
         let mut locked = LockedSlots::exclusive(&server.keyspace, 0, &mut [], unix_millis());
@@ -150,9 +155,9 @@ pub(in crate::server) fn reload(
         keeps_expired: true,
         ..SnapshotLoadOptions::default()
     };
-    let loaded = load(server, options);
+    let loaded = load_file(server, &path, &file, options);
     server.conditions.set(Condition::LOADING, false);
-    Ok(loaded.map(drop)?)
+    Ok(loaded?)
 }
 
 fn load_file(
