@@ -77,13 +77,12 @@ pub fn admit_read(
     if keys.is_empty() && cx.view.is_some_and(|view| !Slot::all().any(|slot| view.is_mine(slot))) {
         return Ok(());
     }
-    let is_expired = |cx: &Ctx<'_>, key| cx.db.expiry_of(key).is_some_and(|at| at.is_over(cx.now));
     // The read waits if the log entry that confirms it cannot be appended (manual failover or
-    // shutdown), or if it may have to delete an expired key during a pause.
+    // shutdown), or if it may have to delete an expired key or field during a pause.
     let is_script = asked.flags.contains(Flags::NO_MANDATORY_KEYS);
     if cx.conditions.intersects(Condition::WRITES_WAIT)
         || (cx.conditions.intersects(Condition::FROZEN)
-            && (is_script || keys.iter().any(|key| is_expired(cx, key))))
+            && (is_script || keys.iter().any(|key| cx.db.has_expired(key))))
     {
         return Err(Refusal::Paused);
     }
@@ -93,7 +92,7 @@ pub fn admit_read(
         return Err(Refusal::Condition(NOT_GUARANTEED));
     }
     for key in keys {
-        if is_expired(cx, key) {
+        if cx.db.has_expired(key) {
             cx.db.exists(key);
         }
     }

@@ -5,7 +5,7 @@ use crate::resp::{Encoder, Proto};
 use crate::spec::{
     Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group, KeyFlags, KeySpec, Plan,
 };
-use crate::types::{Collection, Hash, ValueRef};
+use crate::types::ValueRef;
 
 const COUNT_OUT_OF_RANGE: CmdError = CmdError::text(
     "ERR value is out of range, value must between -9223372036854775807 and 9223372036854775807",
@@ -39,7 +39,7 @@ pub const HRANDFIELD: Command = Command::new(
 fn hrandfield(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let key = args.key()?;
     if args.left() == 0 {
-        let Some((field, _)) = cx.db.get::<Hash>(&key)?.and_then(|hash| hash.random(cx.rng)) else {
+        let Some((field, _)) = cx.db.read_hash(&key)?.and_then(|hash| hash.random(cx.rng)) else {
             return Ok(Reply::Nil);
         };
         bulk_value(cx.out, field);
@@ -56,14 +56,14 @@ fn hrandfield(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     if values && count.unsigned_abs() > i64::MAX.unsigned_abs() / 2 {
         return Err(CmdError::OutOfRange);
     }
-    let Some(hash) = cx.db.get::<Hash>(&key)? else {
+    let Some(hash) = cx.db.read_hash(&key)?.filter(|hash| !hash.is_empty()) else {
         return Ok(Reply::EmptyArray);
     };
     let wanted = usize::try_from(count.unsigned_abs()).map_err(|_| CmdError::OutOfRange)?;
     if count < 0 {
         begin(cx.out, wanted, values);
         cx.out.repeat(wanted, |out| {
-            let pair = hash.random(cx.rng).expect("a stored hash is not empty");
+            let pair = hash.random(cx.rng).expect("the hash is not empty");
             put(out, pair, values);
         });
     } else {

@@ -2,7 +2,7 @@
 
 use crate::commands::{Args, Command, Ctx, Reply, bulk_value};
 use crate::spec::{Arg, Arity, CmdResult, CommandSpec, Flags, Group, KeyFlags, KeySpec, Plan};
-use crate::types::{Collection, Hash};
+use crate::types::hash::UnexpiredFields;
 
 pub const HGET: Command = Command::new(
     CommandSpec {
@@ -24,7 +24,7 @@ pub const HGET: Command = Command::new(
 fn hget(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let key = args.key()?;
     let field = args.bytes()?;
-    match cx.db.get::<Hash>(&key)?.and_then(|hash| hash.get(field)) {
+    match cx.db.read_hash(&key)?.and_then(|hash| hash.get(field)) {
         Some(value) => bulk_value(cx.out, value),
         None => return Ok(Reply::Nil),
     }
@@ -50,7 +50,7 @@ pub const HMGET: Command = Command::new(
 
 fn hmget(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let key = args.key()?;
-    let hash = cx.db.get::<Hash>(&key)?;
+    let hash = cx.db.read_hash(&key)?;
     cx.out.array(args.left());
     while args.left() > 0 {
         let field = args.bytes()?;
@@ -81,11 +81,13 @@ pub const HGETALL: Command = Command::new(
 );
 
 fn hgetall(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    let hash = cx.db.get::<Hash>(&args.key()?)?;
-    cx.out.map(hash.map_or(0, Collection::len));
-    for (field, value) in hash.into_iter().flat_map(Hash::iter) {
-        bulk_value(cx.out, field);
-        bulk_value(cx.out, value);
+    let hash = cx.db.read_hash(&args.key()?)?;
+    cx.out.map(hash.map_or(0, UnexpiredFields::len));
+    if let Some(hash) = hash {
+        hash.each(|field, value| {
+            bulk_value(cx.out, field);
+            bulk_value(cx.out, value);
+        });
     }
     Ok(Reply::Written)
 }
@@ -109,10 +111,10 @@ pub const HKEYS: Command = Command::new(
 );
 
 fn hkeys(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    let hash = cx.db.get::<Hash>(&args.key()?)?;
-    cx.out.array(hash.map_or(0, Collection::len));
-    for (field, _) in hash.into_iter().flat_map(Hash::iter) {
-        bulk_value(cx.out, field);
+    let hash = cx.db.read_hash(&args.key()?)?;
+    cx.out.array(hash.map_or(0, UnexpiredFields::len));
+    if let Some(hash) = hash {
+        hash.each(|field, _| bulk_value(cx.out, field));
     }
     Ok(Reply::Written)
 }
@@ -136,10 +138,10 @@ pub const HVALS: Command = Command::new(
 );
 
 fn hvals(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    let hash = cx.db.get::<Hash>(&args.key()?)?;
-    cx.out.array(hash.map_or(0, Collection::len));
-    for (_, value) in hash.into_iter().flat_map(Hash::iter) {
-        bulk_value(cx.out, value);
+    let hash = cx.db.read_hash(&args.key()?)?;
+    cx.out.array(hash.map_or(0, UnexpiredFields::len));
+    if let Some(hash) = hash {
+        hash.each(|_, value| bulk_value(cx.out, value));
     }
     Ok(Reply::Written)
 }
@@ -162,8 +164,8 @@ pub const HLEN: Command = Command::new(
 );
 
 fn hlen(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
-    let hash = cx.db.get::<Hash>(&args.key()?)?;
-    Ok(Reply::Int(hash.map_or(0, Collection::len) as i64))
+    let hash = cx.db.read_hash(&args.key()?)?;
+    Ok(Reply::Int(hash.map_or(0, UnexpiredFields::len) as i64))
 }
 
 pub const HEXISTS: Command = Command::new(
@@ -186,8 +188,8 @@ pub const HEXISTS: Command = Command::new(
 fn hexists(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let key = args.key()?;
     let field = args.bytes()?;
-    let hash = cx.db.get::<Hash>(&key)?;
-    Ok(Reply::Flag(hash.is_some_and(|hash| hash.contains(field))))
+    let hash = cx.db.read_hash(&key)?;
+    Ok(Reply::Flag(hash.and_then(|hash| hash.get(field)).is_some()))
 }
 
 pub const HSTRLEN: Command = Command::new(
@@ -210,6 +212,7 @@ pub const HSTRLEN: Command = Command::new(
 fn hstrlen(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let key = args.key()?;
     let field = args.bytes()?;
-    let hash = cx.db.get::<Hash>(&key)?;
-    Ok(Reply::Int(hash.map_or(0, |hash| hash.value_len(field)) as i64))
+    let hash = cx.db.read_hash(&key)?;
+    let value = hash.and_then(|hash| hash.get(field));
+    Ok(Reply::Int(value.map_or(0, |value| value.len()) as i64))
 }

@@ -18,9 +18,10 @@ pub const HSCAN: Command = Command::new(
 );
 
 fn hscan(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
+    let now = cx.db.hiding_time();
     scan::collection(cx, args, Extra::NoValues, |hash: &Hash, cursor, options, page| {
         let mut digits = itoa::Buffer::new();
-        hash.scan(cursor, options.count, |field, value| {
+        hash.unexpired(now).scan(cursor, options.count, |field, value| {
             let field = field.text(&mut digits);
             if options.matches(field) {
                 page.push(field);

@@ -1,7 +1,10 @@
 //! In-process tests of the field expiry commands, with the behaviour of Redis 7.4 and 8.
 
 use crate::base::Millis;
-use crate::engine::testing::Local;
+use crate::config::Settings;
+use crate::engine::testing::{Local, show};
+use crate::keyspace::Expiry;
+use crate::state::conditions::Condition;
 
 #[test]
 fn expiry_is_set_per_field() {
@@ -247,4 +250,69 @@ fn fields_may_depend_on_their_key() {
         HLEN h => :2
         ",
     );
+}
+
+/// A node that may not delete expired fields. All `expired` fields of `all` have expired, and so
+/// have those of `some` except `live`.
+fn with_undeleted_fields(expired: usize) -> Local {
+    let settings = Settings { replica_read_only: false, save: Vec::new(), ..Settings::default() };
+    let mut local = Local::with_settings(settings);
+    local.check("HSET some live 1 => :1\nSADD keys some => :1");
+    for key in ["some", "all"] {
+        (0..expired).for_each(|n| local.check(&format!("HSETEX {key} PX 9 FIELDS 1 {n} 7 => :1")));
+    }
+    local.server.keyspace.set_expiry(Expiry::Hide);
+    local.advance_clock(Millis(9));
+    local.check("HGET some 0 => \"7\"");
+    local.advance_clock(Millis(1));
+    local
+}
+
+#[test]
+fn replica_omits_expired_fields_from_every_read_but_keeps_them() {
+    for expired in [2, 600] {
+        let mut local = with_undeleted_fields(expired);
+        local.check(
+            r#"
+            HGET some 0 => nil
+            HMGET some 0 live => [nil "1"]
+            HEXISTS some 0 => :0
+            HSTRLEN some 0 => :0
+            HLEN some => :1
+            HGETALL some => ["live" "1"]
+            HKEYS some => ["live"]
+            HVALS some => ["1"]
+            HSCAN some 0 COUNT 100000 => ["0" ["live" "1"]]
+            HRANDFIELD some => "live"
+            HRANDFIELD some 1 => ["live"]
+            HRANDFIELD some 9 WITHVALUES => ["live" "1"]
+            HRANDFIELD some -2 => ["live" "live"]
+            HTTL some FIELDS 2 0 live => [:-2 :-1]
+            HPEXPIRETIME some FIELDS 1 0 => [:-2]
+            SORT_RO keys ALPHA GET *->0 GET *->live => [nil "1"]
+            HLEN all => :0
+            HGETALL all => []
+            HRANDFIELD all => nil
+            HRANDFIELD all -2 => []
+            "#,
+        );
+        // The primary's commands still find the fields.
+        local.server.keyspace.set_expiry(Expiry::Show);
+        assert_eq!(show(&local.run(&["HLEN", "all"])), format!(":{expired}"));
+    }
+}
+
+#[test]
+fn write_on_a_writable_replica_finds_no_expired_field() {
+    for expired in [2, 600] {
+        let mut local = with_undeleted_fields(expired);
+        local.server.conditions.set(Condition::REPLICA, true);
+        local.check(
+            "
+            HGETEX some FIELDS 1 0 => [nil]
+            HINCRBY some 1 1 => :1
+            HGETDEL all FIELDS 1 0 => [nil]
+            ",
+        );
+    }
 }

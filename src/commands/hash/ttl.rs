@@ -4,7 +4,6 @@ use super::fields::{BAD_NUMBER, FIELDS_ARG, read_fields};
 use crate::base::Millis;
 use crate::commands::{Args, Command, Ctx, Reply};
 use crate::spec::{Arg, Arity, CmdResult, CommandSpec, Flags, Group, KeyFlags, KeySpec, Plan};
-use crate::types::Hash;
 
 const NO_FIELD: i64 = -2;
 const NO_EXPIRY: i64 = -1;
@@ -104,7 +103,7 @@ fn describe(
     number: impl Fn(Millis, Millis) -> u64,
 ) -> CmdResult<Reply> {
     let key = args.key()?;
-    let hash = cx.db.get::<Hash>(&key)?;
+    let hash = cx.db.read_hash(&key)?;
     let fields = read_fields(args, BAD_NUMBER)?;
     let now = cx.now;
     cx.out.array(fields.len());

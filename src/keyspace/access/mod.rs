@@ -36,7 +36,8 @@ use super::slot_store::Tally;
 use super::table::Spot;
 use crate::base::{Millis, same_bytes};
 use crate::spec::CmdError;
-use crate::types::{Collection, Kind};
+use crate::types::hash::UnexpiredFields;
+use crate::types::{Collection, Hash, Kind};
 
 /// Up to this many large values removed by one script or transaction are always freed in the
 /// background.
@@ -60,7 +61,7 @@ pub enum Expiry {
     #[default]
     Delete,
     /// The key is treated as absent but kept. A replica does this until its primary sends the
-    /// deletion.
+    /// deletion. [`LockedSlots::read_hash`] treats expired fields in the same way.
     Hide,
     /// The key is treated as live. This applies to the primary's commands on a replica, and to
     /// loading.
@@ -316,6 +317,25 @@ impl LockedSlots<'_> {
             None => Ok(None),
             Some(entry) => entry.get::<T>().map(Some).ok_or(WrongType),
         }
+    }
+
+    /// Like [`LockedSlots::get`], without the expired fields that this node must not delete. A
+    /// read-only command must use it for a hash.
+    ///
+    /// # Errors
+    /// If the key holds another kind.
+    #[inline]
+    pub fn read_hash(&mut self, key: &Key<'_>) -> Result<Option<UnexpiredFields<'_>>, WrongType> {
+        let now = self.hiding_time();
+        Ok(self.get::<Hash>(key)?.map(|hash| hash.unexpired(now)))
+    }
+
+    /// The argument for [`Hash::unexpired`]: the current time, if lookups leave expired fields in
+    /// place and reads must omit them.
+    #[inline]
+    #[must_use]
+    pub fn hiding_time(&self) -> Option<Millis> {
+        (self.expiry == Expiry::Hide).then_some(self.now)
     }
 
     /// Like [`LockedSlots::peek`], for a collection of type `T`. Several may be borrowed at once.

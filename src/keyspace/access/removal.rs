@@ -9,14 +9,24 @@ use crate::types::{Hash, Kind};
 const ELEMENTS_PER_LOOKUP: usize = 100;
 
 impl LockedSlots<'_> {
+    /// Whether a key, or one of its elements, has expired but is still stored.
+    #[must_use]
+    pub fn has_expired(&self, key: &Key<'_>) -> bool {
+        self.store(key).find(key.hash, key.bytes).is_some_and(|entry| {
+            entry.expiry().unwrap_or(Millis::MAX).min(entry.next_element_expiry()).is_over(self.now)
+        })
+    }
+
     /// Hides a collection's expired elements and removes some of them. Returns whether that removed
     /// the key.
     #[cold]
     pub(super) fn expire_elements(&mut self, key: &Key<'_>, spot: Spot) -> bool {
         let now = self.now;
         let entry = self.store(key).at(key.hash, spot);
+        let is_due = || entry.next_element_expiry().is_over(now);
         match self.expiry {
-            Expiry::Delete if entry.next_element_expiry().is_over(now) => {}
+            Expiry::Delete if is_due() => {}
+            Expiry::Hide if self.removes_expired && is_due() => {}
             // The primary's commands apply to all fields, so the hidden ones are shown again.
             Expiry::Show if entry.get::<Hash>().is_some_and(Hash::has_hidden_fields) => {
                 self.change(key).expire_elements(key.hash, spot, Millis(0), 0, &mut |_| ());

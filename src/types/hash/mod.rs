@@ -15,6 +15,7 @@ mod expiry;
 mod iter;
 mod packed;
 mod timed;
+mod unexpired;
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -31,6 +32,7 @@ use crate::base::{Millis, Rng};
 pub use iter::{Iter, Pairs, TimedIter};
 use packed::{Times, find};
 use timed::Timed;
+pub use unexpired::UnexpiredFields;
 
 /// A field's name, value and expiry.
 pub type Field<'a> = (ValueRef<'a>, ValueRef<'a>, Option<Millis>);

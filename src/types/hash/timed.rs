@@ -153,9 +153,14 @@ impl Timed {
             self.horizon = Millis(0);
             self.hidden = 0;
         }
-        let [from, to] = [self.horizon, now].map(|at| IndexKey::new(at, 0, 0));
-        self.hidden += self.index.count(&from, &to);
+        self.hidden += self.count_expired(now);
         self.horizon = now;
+    }
+
+    /// The number of fields that have expired by `now`, and are not hidden.
+    pub fn count_expired(&self, now: Millis) -> usize {
+        let [from, to] = [self.horizon, now.min(TIME_MAX)].map(|at| IndexKey::new(at, 0, 0));
+        self.index.count(&from, &to)
     }
 
     /// The part of a field's scan position that the index stores.
