@@ -1,9 +1,11 @@
 //! One numbered database: 16384 slots, each with its lock, and the key counts.
 
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::cells::{Cells, needed_bytes};
 use super::counts::KeyCounts;
+use super::crowded::CrowdedSlots;
 use super::occupancy::Occupancy;
 use super::schedule::ExpirySchedule;
 use crate::base::{Rng, Slot};
@@ -28,6 +30,7 @@ pub(super) struct Database {
     expiring: Occupancy,
     slot_counts: SlotCounts,
     pub schedule: ExpirySchedule,
+    pub crowded: OnceLock<Box<CrowdedSlots>>,
 }
 
 impl Database {

@@ -219,9 +219,9 @@ impl Keyspace {
         self.with_slot(place, |store| (!self.is_reserved(place)).then(|| work(store)))
     }
 
-    /// Updates the occupancy bitmaps, the count of collections with expiring elements, the counts
-    /// of a hidden slot and the expiry schedule. `before` is the slot's earlier
-    /// [`SlotStore::counts`]. Call it just before unlocking the slot.
+    /// Updates the occupancy bitmaps, the crowded slots, the count of collections with expiring
+    /// elements, the counts of a hidden slot and the expiry schedule. `before` is the slot's
+    /// earlier [`SlotStore::counts`]. Call it just before unlocking the slot.
     #[inline]
     pub(super) fn note_changes(
         &self,
@@ -233,6 +233,11 @@ impl Keyspace {
         if (before.0 > 0, before.1 > 0) != has {
             let cell_bytes = self.database(place.db).occupy(place.slot, has.0, has.1);
             self.accounting.add_external(cell_bytes);
+        }
+        if store.len() > before.0
+            && let Some(crowded) = self.database(place.db).crowded.get()
+        {
+            crowded.update(place.slot, store.len());
         }
         if store.subexpiry() != before.2 {
             let change = i64::from(store.subexpiry()) - i64::from(before.2);

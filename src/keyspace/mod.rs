@@ -12,6 +12,7 @@ mod batch_lock;
 mod cells;
 pub mod compression;
 mod counts;
+mod crowded;
 mod database;
 mod defrag;
 mod document;

@@ -347,6 +347,12 @@ impl<'k> LockedSlots<'k> {
         Some(&self.guards[self.lock_of(place)? as usize].store)
     }
 
+    /// The locked slots of the batch's database, each with its number of keys.
+    pub(in crate::keyspace) fn held_lens(&self) -> impl Iterator<Item = (Slot, usize)> {
+        let here = self.guards.iter().filter(|guard| guard.place.db == self.db);
+        here.map(|guard| (guard.place.slot, guard.store.len()))
+    }
+
     /// The first slot of a database that may have keys and whose number is at least `from`. The
     /// occupancy bitmap lacks this batch's own changes, so its locked slots count too.
     #[inline]

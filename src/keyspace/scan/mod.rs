@@ -317,44 +317,66 @@ impl AllSlots<'_, '_> {
 
     /// A slot with keys, chosen with a probability that is proportional to their number.
     fn random_slot(&self, rng: &mut Rng) -> Option<Slot> {
-        // Rejection sampling: a slot with n keys is accepted with probability n / `bound`. Fuller
-        // slots are underrepresented, which matters only if the keys are concentrated in a few
-        // slots.
         let database = self.keyspace.allocated(self.db())?;
-        let cells = database.cells.count();
-        let keys = database.counts().0;
-        // Exclusive mode avoids the occupancy bitmap, which lacks the batch's own new keys.
-        let occupied = Some(database.slot_count(false)).filter(|_| !self.is_exclusive());
-        let bound = match occupied {
-            Some(occupied) => 2 * keys / occupied.max(1) + 2,
-            None => 2 * (keys / cells.max(1)) + 4,
-        };
-        let len = |slot: Slot| match self.may_have_keys(slot) && !self.keyspace.is_hidden(slot) {
-            true => self.look(slot, SlotStore::len),
-            false => 0,
-        };
-        let is_few = occupied.is_some_and(|occupied| occupied <= LISTED_SLOTS_MAX);
-        for _ in 0..if is_few { 0 } else { RANDOM_TRIES.min(cells) } {
-            let slot = match occupied {
-                Some(_) => database.random_slot(false, rng),
-                None => database.cells.draw(rng),
+        // The bitmaps lack the batch's own changes, so its locked slots count too.
+        let occupied = database.slot_count(false).max(self.slot_count());
+        let sampled = (occupied > LISTED_SLOTS_MAX).then(|| self.sample_slot(occupied, rng));
+        sampled.flatten().or_else(|| self.weigh_slots(|slot| self.visible_len(slot), rng))
+    }
+
+    /// [`AllSlots::random_slot`] without a visit to each of the `occupied` slots. It may find none
+    /// while other threads write.
+    fn sample_slot(&self, occupied: usize, rng: &mut Rng) -> Option<Slot> {
+        let keys = self.size(self.db());
+        let crowded = self.keyspace.crowded_slots(self.db(), keys / occupied);
+        self.held_lens().for_each(|(slot, len)| crowded.update(slot, len));
+        let mut point = rng.index(keys.max(1));
+        for slot in crowded.slots.iter().filter(|slot| !self.keyspace.is_hidden(*slot)) {
+            let len = self.look(slot, |store| {
+                crowded.update(slot, store.len());
+                if crowded.slots.contains(slot) { store.len() } else { 0 }
+            });
+            if point < len {
+                return Some(slot);
+            }
+            point -= len;
+        }
+        // Rejection sampling among the others: a slot with n keys is accepted with probability
+        // n / `limit`.
+        let limit = crowded.limit().max(1);
+        let len =
+            |slot: Slot| if crowded.slots.contains(slot) { 0 } else { self.visible_len(slot) };
+        let database = self.keyspace.database(self.db());
+        for _ in 0..RANDOM_TRIES.min(database.cells.count()) {
+            let slot = match self.is_exclusive() {
+                true => database.cells.draw(rng),
+                false => database.random_slot(false, rng),
             };
-            let slot = slot.filter(|slot| len(*slot) > rng.index(bound));
+            let slot = slot.filter(|slot| len(*slot) > rng.index(limit));
             if slot.is_some() {
                 return slot;
             }
         }
-        // Weighted reservoir sampling, which is exact.
-        let mut keys = 0;
+        self.weigh_slots(len, rng)
+    }
+
+    /// A slot chosen in proportion to `weight`, by reservoir sampling. O(occupied slots).
+    fn weigh_slots(&self, weight: impl Fn(Slot) -> usize, rng: &mut Rng) -> Option<Slot> {
+        let mut sum = 0;
         let mut chosen = None;
         for slot in self.slots_from(self.db(), 0) {
-            let len = len(slot);
-            keys += len;
-            if len > 0 && rng.index(keys) < len {
+            let weight = weight(slot);
+            sum += weight;
+            if weight > 0 && rng.index(sum) < weight {
                 chosen = Some(slot);
             }
         }
         chosen
+    }
+
+    /// The number of keys in a slot, or 0 if the slot is hidden.
+    fn visible_len(&self, slot: Slot) -> usize {
+        if self.keyspace.is_hidden(slot) { 0 } else { self.slot_len(slot) }
     }
 
     /// False if the slot is known to be empty without locking it.

@@ -158,6 +158,45 @@ fn random_keys_are_about_equally_likely_in_slots_of_different_sizes() {
     }
 }
 
+/// The percentage of random keys whose names start with `prefix`.
+fn drawn_percent(locked: &mut LockedSlots<'_>, prefix: &str) -> usize {
+    let mut rng = Rng::from_seed(4);
+    let draw = |_| AllSlots(locked).random_key(&mut rng, |_, _| ()).expect("a key");
+    (0..1000).map(draw).filter(|key| key.starts_with(prefix.as_bytes())).count() / 10
+}
+
+#[test]
+fn random_keys_are_fair_to_slots_that_become_crowded_or_shrink() {
+    let keyspace = keyspace();
+    let names = |prefix: &'static str| (0..1000).map(move |number| format!("{prefix}{number}"));
+    let fill = |prefix| names(prefix).for_each(|it| set(&keyspace, &it, Lifetime::Forever));
+    let percent =
+        |prefix| drawn_percent(&mut LockedSlots::lock(&keyspace, 0, &mut [], NOW), prefix);
+    fill("{early}");
+    fill("plain");
+    assert!((44..56).contains(&percent("{early}")));
+    for name in names("{early}").skip(1) {
+        change(&keyspace, &name, |locked, key| assert!(locked.remove(key)));
+    }
+    // The mean is as before, so the set is not rebuilt.
+    fill("{late}");
+    assert!((44..56).contains(&percent("{late}")));
+    assert_eq!(percent("{early}"), 0);
+}
+
+#[test]
+fn random_keys_are_fair_to_a_slot_that_the_same_batch_has_crowded() {
+    let keyspace = keyspace();
+    (0..500).for_each(|number| set(&keyspace, &number.to_string(), Lifetime::Forever));
+    let _guard = keyspace.keyspace_lock().exclusive();
+    let mut locked = LockedSlots::exclusive(&keyspace, 0, &mut [], NOW);
+    for name in (0..500).map(|number| format!("{{tag}}{number}")) {
+        let key = locked.key(name.as_bytes());
+        locked.set_string(&key, NewStr::Bytes(b"v"), Lifetime::Forever);
+    }
+    assert!((44..56).contains(&drawn_percent(&mut locked, "{tag}")));
+}
+
 #[test]
 fn scan_of_one_slot_continues_at_its_cursor() {
     let keyspace = with_expired(100);
