@@ -4,7 +4,7 @@ use std::io::Read;
 use std::process::{Command, Stdio};
 use std::sync::atomic::AtomicBool;
 
-use support::Kind::{Redis, Redpoll, Valkey91};
+use support::Kind::{Redis, Redis88, Redpoll, Valkey91};
 use support::{
     Kind, StopOnDrop, TestCluster, TestServer, Value, eventually, expect_ok, set_node_timeout,
 };
@@ -246,4 +246,37 @@ fn atomic_reshard_of_valkey_cli_moves_slots() {
         .expect("valkey-cli");
     assert_eq!(slots_of(&cluster.nodes[1]), 8192 + 100, "{output:?}");
     assert_eq!(cluster.nodes[1].client().run("GET {06S}").text(), "in-slot-0");
+}
+
+/// A cluster of one node, with a stream in slot 3300 that some servers would misread.
+fn cluster_with_ambiguous_stream(kind: Kind) -> TestCluster {
+    let cluster = TestCluster::of(&[kind]);
+    let mut client = cluster.nodes[0].client();
+    assert!(!client.run(&format!("XADD {{b}} 1-1 f {}", "x".repeat(16_378))).is_error());
+    assert!(!client.run("XADD {b} 2-1 f v").is_error());
+    cluster
+}
+
+#[test]
+#[ignore = "slow"]
+fn stream_with_an_element_of_16378_bytes_is_moved_safely_or_refused() {
+    let pairs = [(Redpoll, Redis), (Redpoll, Redis88), (Redpoll, Valkey91), (Redis, Redis88)];
+    for (from, to) in pairs.into_iter().filter(|it| it.0.is_installed() && it.1.is_installed()) {
+        let cluster = cluster_with_ambiguous_stream(from);
+        let spare = TestCluster::unjoined(&[to]);
+        let (source, target) = (&cluster.nodes[0], &spare.nodes[0]);
+        let (entry, name) = (address(source), address(target));
+        let entries = source.client().run("XRANGE {b} - +");
+        if to == Redis88 {
+            let attached = run(&["add-node", &name, &entry, "--replica"]);
+            assert!(attached.code == 1 && attached.err.contains("would crash"), "{attached:?}");
+        }
+        done(&["add-node", &name, &entry]);
+        let options = ["--range", "3300", "--protocol", "classic", "--yes"];
+        let moved = run(&[&["reshard", &entry, "--to", &name], &options[..]].concat());
+        let (code, owner) = if from == Redpoll { (0, target) } else { (1, source) };
+        assert_eq!(moved.code, code, "{moved:?}");
+        assert!(owner.client().run("XRANGE {b} - +") == entries, "{from:?} to {to:?}");
+        done(&["check", &entry]);
+    }
 }

@@ -65,6 +65,12 @@ pub trait MigrateClient: std::fmt::Debug + Send + Sync {
     /// [`crate::cluster::key_transfers`].
     fn transfer(&self, server: &Server, to: MigrateTarget<'_>, batch: KeyBatch) -> MigrateOutcome;
 
+    /// The target's reply to `INFO server`.
+    ///
+    /// # Errors
+    /// If the target does not answer, or refuses.
+    fn server_info(&self, to: MigrateTarget<'_>) -> Result<String, Failure>;
+
     /// Makes one attempt to resolve the unresolved keys of a slot.
     fn resolve_slot(&self, server: &Server, slot: Slot);
 

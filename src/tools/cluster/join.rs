@@ -62,7 +62,9 @@ pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError>
         let what = format!("{} is already in this cluster, as {role}", new.address);
         return Err(ToolError::Failed(what));
     }
-    primary.map(|primary| sync::check_credentials(&mut new_node.link, primary)).transpose()?;
+    if let Some(primary) = primary {
+        sync::check_new_replica(session, &mut new_node.link, primary)?;
+    }
     let model = primary.unwrap_or(model);
     let mut copied = Operation::run(session, RUN_AGAIN, |operation| {
         let copied = new_node.copy_from(operation, model, primary.is_some(), &options.copy)?;

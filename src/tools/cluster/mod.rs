@@ -39,6 +39,7 @@ mod sizes;
 mod slots;
 mod snapshot;
 mod status;
+mod streams;
 mod sync;
 mod tls;
 mod users;

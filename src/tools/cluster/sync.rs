@@ -5,6 +5,8 @@ use std::sync::Arc;
 use super::Session;
 use super::operation::Operation;
 use super::status::{self, Named};
+use super::streams::{Receiver, Transfer};
+use crate::base::Slot;
 use crate::server::net::tls::Client;
 use crate::tools::client::{Info, Link, Login, Member, Poll, ToolError, Topology, discovery};
 
@@ -46,6 +48,23 @@ pub(super) fn check_credentials(replica: &mut Link, primary: &Member) -> Result<
         return Ok(());
     };
     Err(ToolError::Failed(format!("{} cannot replicate: {problem}", replica.address())))
+}
+
+/// Checks that the node behind `replica` can log in to `source`, and can read the streams that a
+/// full sync from it would bring.
+///
+/// # Errors
+/// If it cannot.
+pub(super) fn check_new_replica(
+    session: &Session,
+    replica: &mut Link,
+    source: &Member,
+) -> Result<(), ToolError> {
+    check_credentials(replica, source)?;
+    let mut link = session.link(&source.address)?;
+    // The source may be a replica that is about to be promoted.
+    link.call(&["READONLY"])?;
+    Receiver::ask(replica)?.check(&mut link, &Slot::all().collect::<Vec<_>>(), Transfer::FullSync)
 }
 
 /// Makes `replica` a replica of `primary` unless it is one, and waits until it is in sync and all

@@ -23,7 +23,10 @@ use crate::spec::{
     Arg, ArgKind, Arity, Begin, Categories, CmdError, CmdResult, CommandSpec, Event, Find, Flags,
     Group, KeyFlags, KeySpec, Plan, Route,
 };
-use crate::state::control::migrate_client::{Failure, KeyBatch, MigrateOutcome, MigrateTarget};
+use crate::state::control::migrate_client::{
+    Failure, KeyBatch, MigrateClient, MigrateOutcome, MigrateTarget,
+};
+use crate::types::packed::listpack::BackLengths;
 
 const KEY_AND_KEYS: CmdError = CmdError::text(
     "ERR When using MIGRATE KEYS option, the key argument must be set to the empty string",
@@ -226,12 +229,37 @@ fn migrate(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     }
 }
 
+/// The encoded RESTORE commands of one MIGRATE.
+struct Requests {
+    usual: Vec<Vec<u8>>,
+    /// Replacements by index, for a target that needs [`BackLengths::Short`].
+    short_forms: Vec<(usize, Vec<u8>)>,
+}
+
+impl Requests {
+    /// The commands in the form that the target reads. The other form would crash it.
+    fn for_target(
+        mut self,
+        client: &dyn MigrateClient,
+        to: MigrateTarget<'_>,
+    ) -> Result<Vec<Vec<u8>>, Failure> {
+        if !self.short_forms.is_empty()
+            && BackLengths::required_by(&client.server_info(to)?) == Some(BackLengths::Short)
+        {
+            for (index, request) in self.short_forms {
+                self.usual[index] = request;
+            }
+        }
+        Ok(self.usual)
+    }
+}
+
 /// Sends the requests to the target, while the batch is suspended. With `fenced_key`, the source
 /// first takes the fence of that key's slot.
 fn deliver(
     cx: &mut Ctx<'_>,
     to: MigrateTarget<'_>,
-    requests: Vec<Vec<u8>>,
+    requests: Requests,
     fenced_key: Option<Vec<u8>>,
 ) -> MigrateOutcome {
     let host = to.host.to_vec();
@@ -243,32 +271,37 @@ fn deliver(
     let outcome = cx.run_blocking(move |server| {
         let auth = auth.as_ref().map(|(user, password)| (user.as_deref(), &password[..]));
         let to = MigrateTarget { host: &host, port: &port, db, auth, timeout, is_tls };
-        server.migrate_client.get().map(|client| match fenced_key {
+        let client = server.migrate_client.get().ok_or(Failure::Connect)?;
+        requests.for_target(&**client, to).map(|requests| match fenced_key {
             Some(key) => client.transfer(server, to, KeyBatch { key, requests }),
             None => client.deliver(to, &requests),
         })
     });
-    outcome
-        .flatten()
-        .unwrap_or(MigrateOutcome { failure: Some(Failure::Connect), ..MigrateOutcome::default() })
+    let failed = |failure| MigrateOutcome { failure: Some(failure), ..MigrateOutcome::default() };
+    outcome.unwrap_or(Err(Failure::Connect)).unwrap_or_else(failed)
 }
 
 /// Returns the keys that exist, and the RESTORE commands that create them on the target.
-fn pack<'a>(cx: &mut Ctx<'_>, keys: Vec<Key<'a>>, replace: bool) -> (Vec<Key<'a>>, Vec<Vec<u8>>) {
+fn pack<'a>(cx: &mut Ctx<'_>, keys: Vec<Key<'a>>, replace: bool) -> (Vec<Key<'a>>, Requests) {
     // An importing node redirects a plain RESTORE until it owns the slot.
     let command: &[u8] = if cx.view.is_some() { b"RESTORE-ASKING" } else { b"RESTORE" };
     let mut present = Vec::with_capacity(keys.len());
-    let mut requests = Vec::with_capacity(keys.len());
+    let mut requests = Requests { usual: Vec::with_capacity(keys.len()), short_forms: Vec::new() };
     for key in keys {
         let now = cx.now;
         let compress = cx.settings.rdbcompression;
         let Some(entry) = cx.db.read(&key) else { continue };
         let ttl = entry.expiry().map_or(0, |at| at.since(now).0.max(1));
         let object = Object::of(entry);
-        let mut digits = itoa::Buffer::new();
-        let payload = dump::write(object, compress);
-        let args = [command, key.bytes, digits.format(ttl).as_bytes(), &payload, b"REPLACE"];
-        requests.push(encode_command(&args[..if replace { 5 } else { 4 }]));
+        let restore = |payload: Vec<u8>| {
+            let mut digits = itoa::Buffer::new();
+            let args = [command, key.bytes, digits.format(ttl).as_bytes(), &payload, b"REPLACE"];
+            encode_command(&args[..if replace { 5 } else { 4 }])
+        };
+        if let Some(payload) = dump::write_short_form(object, compress) {
+            requests.short_forms.push((requests.usual.len(), restore(payload)));
+        }
+        requests.usual.push(restore(dump::write(object, compress)));
         present.push(key);
     }
     (present, requests)

@@ -8,7 +8,6 @@ use crate::engine::testing::Local;
 use crate::replication::Logging;
 use crate::resp::Value;
 use crate::state::Server;
-use crate::state::control::migrate_client::MigrateClient;
 
 /// A mock MIGRATE client that records its requests and returns preset replies.
 #[derive(Debug, Default)]
@@ -16,6 +15,8 @@ struct MockClient {
     carried: Mutex<Vec<String>>,
     done: Vec<bool>,
     failure: Option<Failure>,
+    /// The reply to INFO; `None` refuses it.
+    info: Option<&'static str>,
 }
 
 impl MigrateClient for Arc<MockClient> {
@@ -32,6 +33,10 @@ impl MigrateClient for Arc<MockClient> {
 
     fn transfer(&self, _: &Server, to: MigrateTarget<'_>, batch: KeyBatch) -> MigrateOutcome {
         self.deliver(to, &batch.requests)
+    }
+
+    fn server_info(&self, _: MigrateTarget<'_>) -> Result<String, Failure> {
+        self.info.map(str::to_owned).ok_or_else(|| Failure::Refused("NOPERM".to_owned()))
     }
 
     fn resolve_slot(&self, _: &Server, _: Slot) {}
@@ -113,4 +118,20 @@ fn invalid_requests_send_nothing() {
         assert_eq!(got.text().or(got.error()), Some(answer.as_bytes()), "{line}");
     }
     assert!(mock.carried.lock().is_empty());
+}
+
+#[test]
+fn ambiguous_stream_is_sent_in_the_form_that_the_target_reads() {
+    let sent = |info, length| {
+        let (mut local, mock) = with(MockClient { info, ..MockClient::default() });
+        let value = "x".repeat(length);
+        local.run(&["XADD", "s", "1-1", "f", value.as_str()]);
+        run(&mut local, "MIGRATE h 1 _ 0 0 KEYS a s");
+        mock.carried.lock().clone()
+    };
+    let old = sent(Some("redis_version:7.0.15"), 16_378);
+    let new = sent(Some("redis_version:8.8.0"), 16_378);
+    assert!(old[1] == new[1] && old[2] != new[2]);
+    assert!(sent(None, 16_378).is_empty(), "the target's form is unknown");
+    assert_eq!(sent(None, 16_377).len(), 3, "every server reads this stream");
 }

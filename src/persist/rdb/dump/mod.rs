@@ -12,6 +12,7 @@ use super::{
     Fault, Loaded, Object, RdbError, Reader, VERSION, Version, Writer, read_object, write_object,
 };
 use crate::types::Limits;
+use crate::types::packed::listpack::BackLengths;
 
 const TYPE_BYTES: usize = 1;
 const VERSION_BYTES: usize = 2;
@@ -38,7 +39,22 @@ const USUAL_BYTES: usize = 128;
 /// The payload of a value.
 #[must_use]
 pub fn write(object: Object<'_>, compress: bool) -> Vec<u8> {
-    let mut writer = Writer::new(compress);
+    write_with(Writer::new(compress), object)
+}
+
+/// The payload of a value for the servers that need [`BackLengths::Short`]. `None` if they read
+/// that of [`write()`], as they do for any value but an ambiguous stream.
+#[must_use]
+pub fn write_short_form(object: Object<'_>, compress: bool) -> Option<Vec<u8>> {
+    let Object::Stream(stream) = object else { return None };
+    stream.nodes().any(|(_, node)| BackLengths::Short.convert(node).is_some()).then(|| {
+        let mut writer = Writer::new(compress);
+        writer.back_lengths = BackLengths::Short;
+        write_with(writer, object)
+    })
+}
+
+fn write_with(mut writer: Writer, object: Object<'_>) -> Vec<u8> {
     writer.out.reserve(USUAL_BYTES);
     write_object(&mut writer, None, object, &mut |_| {});
     let version = ValueType::version(writer.out[0]);

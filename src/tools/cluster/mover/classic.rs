@@ -13,6 +13,7 @@ use crate::base::{NodeId, Slot};
 use crate::resp::Value;
 use crate::tools::client::{Address, Argv, Links, Member, ToolError, split_args};
 use crate::tools::cluster::deliver::is_unknown_format;
+use crate::tools::cluster::streams::{Receiver, Transfer};
 use crate::tools::cluster::{databases, show};
 
 /// Names of keys.
@@ -48,6 +49,7 @@ impl KeyMover<'_> {
     pub(super) fn move_slots(&mut self, from: &Member, ends: &Endpoints) -> Result<(), ToolError> {
         let to = &ends.to;
         let slots = &ends.slots;
+        self.check_streams(&from.address, &to.address, slots)?;
         // The target may have become the owner just before an earlier run was stopped.
         let is_owner = ["ERR I'm already the owner"];
         self.send(&to.address, &setslot(slots, "IMPORTING", from.id), &is_owner)?;
@@ -83,7 +85,8 @@ impl KeyMover<'_> {
         slot: Slot,
     ) -> Result<(), ToolError> {
         let opened = self.send(from, &setslot(&[slot], "IMPORTING", owner_id), &[]);
-        let moved = opened.and_then(|()| self.move_keys(from, owner, &[slot], None));
+        let checked = opened.and_then(|()| self.check_streams(from, owner, &[slot]));
+        let moved = checked.and_then(|()| self.move_keys(from, owner, &[slot], None));
         if moved.is_err() {
             self.links.forget();
         }
@@ -91,6 +94,16 @@ impl KeyMover<'_> {
         // unfinished migration, and move the keys in the opposite direction.
         let closed = self.send(from, &[split_args(&format!("CLUSTER SETSLOT {slot} STABLE"))], &[]);
         moved.and(closed)
+    }
+
+    fn check_streams(
+        &mut self,
+        from: &Address,
+        to: &Address,
+        slots: &[Slot],
+    ) -> Result<(), ToolError> {
+        let receiver = Receiver::ask(self.links.to(to)?)?;
+        receiver.check(self.links.to(from)?, slots, Transfer::Migrate)
     }
 
     /// Pipelines commands. Each must succeed, or fail with one of the expected errors.

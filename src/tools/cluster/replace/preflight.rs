@@ -52,7 +52,7 @@ impl Replacement<'_> {
             }
             return Ok(());
         }
-        sync::check_credentials(&mut new_node.link, self.model)?;
+        sync::check_new_replica(session, &mut new_node.link, self.model)?;
         let info = status.info.clone().unwrap_or_default();
         if self.plan != Plan::Promote(self.model) && info.text("shard_promise") == "waiting" {
             let lacks = info.text("shard_lacks");

@@ -20,6 +20,24 @@ pub enum BackLengths {
 }
 
 impl BackLengths {
+    /// The only form that a server reads, from the text of its `INFO server`. `None` for redpoll,
+    /// which reads both, and for a text without a version.
+    #[must_use]
+    pub fn required_by(info: &str) -> Option<BackLengths> {
+        let version = |field: &str| -> Option<(u32, u32)> {
+            let text = info.lines().find_map(|line| line.strip_prefix(field))?;
+            let mut numbers = text.split('.').map(str::parse::<u32>);
+            Some((numbers.next()?.ok()?, numbers.next()?.ok()?))
+        };
+        // Both redpoll and Valkey also report a `redis_version`.
+        let is_short = match (version("redpoll_version:"), version("valkey_version:")) {
+            (Some(_), _) => return None,
+            (None, Some(valkey)) => valkey >= (9, 1),
+            (None, None) => version("redis_version:")? >= (8, 8),
+        };
+        Some(if is_short { BackLengths::Short } else { BackLengths::Long })
+    }
+
     fn encode(self, size: usize) -> Vec<u8> {
         let long = BackLength::of(size);
         match self {
@@ -109,6 +127,21 @@ mod tests {
             assert!(BackLengths::Long.convert(&converted).as_deref() == Some(pack.bytes()));
         }
         assert_eq!(BackLengths::Short.encode(SIZES[2]), b"\x7f\xff\xff\xff");
+    }
+
+    #[test]
+    fn required_form_changes_with_redis_8_8_and_valkey_9_1() {
+        for (info, expected) in [
+            ("redis_version:8.6.3", Some(BackLengths::Long)),
+            ("redis_version:8.8.0", Some(BackLengths::Short)),
+            ("redis_version:8.10.1", Some(BackLengths::Short)),
+            ("redis_version:7.2.4\r\nvalkey_version:9.0.2", Some(BackLengths::Long)),
+            ("redis_version:7.2.4\r\nvalkey_version:9.1.0", Some(BackLengths::Short)),
+            ("redis_version:7.4.0\r\nredpoll_version:0.4.0", None),
+            ("", None),
+        ] {
+            assert_eq!(BackLengths::required_by(info), expected, "{info}");
+        }
     }
 
     #[test]
