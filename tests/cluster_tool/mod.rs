@@ -5,6 +5,7 @@ mod application;
 mod backups;
 mod command_line;
 mod copies;
+mod create;
 mod imports;
 mod manual;
 mod members;

@@ -1,18 +1,24 @@
 //! `create`: a cluster of empty nodes.
 
+use std::time::Instant;
+
 use serde::Serialize;
 
 use super::few_shards::{self, ACKS, SHARD_FAILOVER, SINGLE_SHARD};
 use super::layout::{self, Place};
-use super::operation::Operation;
+use super::operation::{Operation, RUN_AGAIN};
 use super::status::{self, Named};
 use super::{Session, new_node, show, sync};
 use crate::base::SlotSet;
-use crate::tools::client::{Address, Info, Member, Node, ToolError, Topology, ranges, split_args};
+use crate::base::error::with_causes;
+use crate::tools::client::{
+    Address, Health, Info, Member, Node, ToolError, Topology, discovery, ranges, split_args,
+};
 
 #[derive(clap::Args)]
 pub(super) struct Options {
-    /// The nodes, as HOST:PORT; they must be empty and in no cluster.
+    /// The nodes, as HOST:PORT; they must be empty and in no cluster, unless the same command was
+    /// interrupted.
     #[arg(required = true, value_name = "NODE")]
     nodes: Vec<Address>,
     /// Replicas of each primary, on other machines and in other zones where possible.
@@ -23,6 +29,9 @@ pub(super) struct Options {
 /// A node as it is before there is a cluster.
 struct Candidate {
     me: Member,
+    /// The other lines of its CLUSTER NODES.
+    others: Vec<Member>,
+    keys: u64,
     place: Place,
     /// The settings that the plan depends on.
     settings: Named,
@@ -40,7 +49,7 @@ struct Planned {
     owns: SlotSet,
 }
 
-/// Creates the cluster, and waits until it works.
+/// Creates the cluster or completes an interrupted creation, and waits until the cluster works.
 ///
 /// # Errors
 /// If a node is not suitable, or refuses.
@@ -50,8 +59,7 @@ pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError>
     if let Some(twice) = addresses.windows(2).find(|pair| pair[0] == pair[1]) {
         return Err(ToolError::Usage(format!("{} is named twice", twice[0])));
     }
-    let candidates = options.nodes.iter().map(|address| examine(session, address));
-    let candidates = candidates.collect::<Result<Vec<_>, _>>()?;
+    let candidates = suitable_nodes(session, options)?;
     for (index, one) in candidates.iter().enumerate() {
         if let Some(same) = candidates[..index].iter().find(|other| other.me.id == one.me.id) {
             let one = &one.me.address;
@@ -65,8 +73,7 @@ pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError>
     }
     print_plan(session, &candidates, &plan);
     session.show.confirm("Create this cluster?")?;
-    let advice = "send CLUSTER RESET HARD to each node, and run the same command again";
-    Operation::run(session, advice, |operation| {
+    Operation::run(session, RUN_AGAIN, |operation| {
         let topology = join(operation, &candidates, &plan)?;
         let replicas = replicas(&candidates, &plan);
         for (replica, primary) in &replicas {
@@ -87,17 +94,62 @@ pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError>
     session.show.result(&plan)
 }
 
+/// Examines all nodes. The error names every node that is not suitable, and has the exit code for
+/// the first.
+fn suitable_nodes(session: &Session, options: &Options) -> Result<Vec<Candidate>, ToolError> {
+    let mut candidates = Vec::new();
+    let mut errors = Vec::new();
+    for result in discovery::in_parallel(&options.nodes, |address| examine(session, address)) {
+        match result {
+            Ok(candidate) => candidates.push(candidate),
+            Err(error) => errors.push(error),
+        }
+    }
+    let is_resumed = errors.is_empty()
+        && plan(&candidates, options.replicas).is_ok_and(|plan| is_unfinished(&candidates, &plan));
+    errors.extend(candidates.iter().filter_map(|node| {
+        let is_fresh = node.others.is_empty() && node.me.slots.is_empty();
+        new_node::refusal(&node.me.address, !(is_fresh || is_resumed), node.keys)
+    }));
+    let error = errors.into_iter().reduce(|all, next| all.after(with_causes(&next)));
+    error.map_or(Ok(candidates), Err)
+}
+
+/// Whether the nodes have taken the first steps of `plan`, but not all, and no other steps.
+fn is_unfinished(candidates: &[Candidate], plan: &[Planned]) -> bool {
+    let is_candidate = |seen: &Member| candidates.iter().any(|node| node.me.id == seen.id);
+    let mut is_complete = true;
+    for shard in plan {
+        let primary = candidates[shard.nodes[0]].me.id;
+        for Candidate { me, others, .. } in shard.nodes.iter().map(|node| &candidates[*node]) {
+            let has_role = match me.id == primary {
+                true => me.slots == shard.owns,
+                false => me.primary == Some(primary),
+            };
+            let has_no_role = me.is_primary() && me.slots.is_empty();
+            let mut peers = others.iter().filter(|seen| seen.health != Health::Handshake);
+            let linked = peers.clone().filter(|seen| seen.connected).count();
+            if !((has_role || has_no_role) && peers.all(is_candidate)) {
+                return false;
+            }
+            is_complete &= has_role && linked + 1 == candidates.len();
+        }
+    }
+    // The first step assigns the slots of the first shard.
+    !is_complete && plan.first().is_some_and(|it| candidates[it.nodes[0]].me.slots == it.owns)
+}
+
 fn examine(session: &Session, address: &Address) -> Result<Candidate, ToolError> {
     const ZONE: &str = "availability-zone";
     let mut link = session.link_soon(address)?;
-    let me = new_node::check_new(&mut link, &Topology::default())?.me;
+    let (Node { me, others }, keys) = new_node::inspect(&mut link)?;
     // Ignore errors, because not all of redpoll, Redis and Valkey have these settings.
     let read = |name| status::settings(&mut link, name).unwrap_or_default();
     let mut settings: Named =
         [ZONE, SINGLE_SHARD, SHARD_FAILOVER, ACKS].into_iter().flat_map(read).collect();
     let zone = settings.remove(ZONE);
     let place = Place { zone: zone.unwrap_or_default(), host: address.host.clone() };
-    Ok(Candidate { me, place, settings })
+    Ok(Candidate { me, others, keys, place, settings })
 }
 
 fn plan(candidates: &[Candidate], replicas: usize) -> Result<Vec<Planned>, ToolError> {
@@ -184,7 +236,7 @@ fn join(
     plan: &[Planned],
 ) -> Result<Topology, ToolError> {
     let session = operation.session;
-    for shard in plan {
+    for shard in plan.iter().filter(|shard| candidates[shard.nodes[0]].me.slots.is_empty()) {
         let mut link = session.link(&candidates[shard.nodes[0]].me.address)?;
         let mut command = split_args("CLUSTER ADDSLOTSRANGE");
         command.extend(ranges::to_args(&shard.owns));
@@ -204,8 +256,21 @@ fn join(
     }
     let nodes = candidates.iter().map(|node| Node { me: node.me.clone(), others: Vec::new() });
     let all = Topology { nodes: nodes.collect(), silent: Vec::new() };
+    let mut met_at = Instant::now();
     operation.wait_for_views(&all, "all nodes to know each other", |topology| {
         secret.warn_of_refusals();
+        // Repeat MEET, because the nodes do not retry a handshake that has timed out.
+        if met_at.elapsed() >= new_node::MEET_AGAIN_AFTER
+            && let Some(first) = topology.node(candidates[0].me.id)
+        {
+            met_at = Instant::now();
+            let is_linked = |node: &Node| node.sees(first.me.id) && first.sees(node.me.id);
+            for node in topology.nodes.iter().filter(|node| !is_linked(node)) {
+                let link = session.link(&node.me.address);
+                // Ignore errors: the next poll shows the outcome.
+                drop(link.and_then(|mut link| new_node::meet(&mut link, &first.me)));
+            }
+        }
         topology.nodes.iter().find_map(|node| {
             candidates.iter().find_map(|other| new_node::missing_link(node, &other.me))
         })

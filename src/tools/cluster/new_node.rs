@@ -15,7 +15,7 @@ use crate::tools::client::{
 };
 
 /// The interval at which a new node is introduced again to nodes that do not know it.
-const MEET_AGAIN_AFTER: Duration = Duration::from_secs(3);
+pub(super) const MEET_AGAIN_AFTER: Duration = Duration::from_secs(3);
 
 /// How long a node that was just started may take to listen, and then to finish loading.
 pub(super) const STARTUP_LIMIT: Duration = Duration::from_secs(5);
@@ -295,7 +295,23 @@ impl Copied {
 ///
 /// # Errors
 /// If it is not, or is not in cluster mode.
-pub(super) fn check_new(link: &mut Link, topology: &Topology) -> Result<Node, ToolError> {
+fn check_new(link: &mut Link, topology: &Topology) -> Result<Node, ToolError> {
+    let (mut node, keys) = inspect(link)?;
+    if let Some(known) = topology.node(node.me.id) {
+        node.me.address = known.me.address.clone();
+        return Ok(node);
+    }
+    let is_foreign =
+        |other: &Member| topology.member(other.id).is_none() && other.health != Health::Handshake;
+    let is_taken = node.others.iter().any(is_foreign) || !node.me.slots.is_empty();
+    refusal(link.address(), is_taken, keys).map_or(Ok(node), Err)
+}
+
+/// The view of a node that may have been started a moment ago, and its number of keys.
+///
+/// # Errors
+/// If it is not in cluster mode, or is loading a dataset.
+pub(super) fn inspect(link: &mut Link) -> Result<(Node, u64), ToolError> {
     let address = link.address().clone();
     let refuse = |problem: &str| Err(ToolError::Failed(format!("{address} {problem}")));
     // Even an empty node reports loading while it starts, for example until its first AOF exists.
@@ -307,22 +323,17 @@ pub(super) fn check_new(link: &mut Link, topology: &Topology) -> Result<Node, To
     if is_starting(&info) {
         return refuse("is loading a dataset; a new node must be empty");
     }
-    let mut node = discovery::ask(link)?;
-    if let Some(known) = topology.node(node.me.id) {
-        node.me.address = known.me.address.clone();
-        return Ok(node);
-    }
-    let is_foreign = |other: &Member| {
-        topology.member(other.id).is_none()
-            && (other.health != Health::Handshake || topology.nodes.is_empty())
+    Ok((discovery::ask(link)?, info.keys()))
+}
+
+/// The error for a new node that has keys, or `is_taken` by another cluster.
+pub(super) fn refusal(address: &Address, is_taken: bool, keys: u64) -> Option<ToolError> {
+    let problem = match (is_taken, keys) {
+        (true, _) => format!("is part of a cluster already; {} takes it out", reset(address)),
+        (false, 0) => return None,
+        (false, _) => "has keys; a new node must be empty (FLUSHALL deletes them)".to_owned(),
     };
-    if node.others.iter().any(is_foreign) || !node.me.slots.is_empty() {
-        return refuse(&format!("is part of a cluster already; {} takes it out", reset(&address)));
-    }
-    if info.keys() > 0 {
-        return refuse("has keys; a new node must be empty (FLUSHALL deletes them)");
-    }
-    Ok(node)
+    Some(ToolError::Failed(format!("{address} {problem}")))
 }
 
 /// The command line that makes a node forget its cluster.
