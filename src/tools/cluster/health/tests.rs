@@ -77,6 +77,31 @@ fn silent_replica_is_not_said_to_lack_the_keys() {
     }
 }
 
+#[test]
+fn meet_is_advised_if_most_nodes_may_have_new_addresses() {
+    let advice = |answering: usize, received: u64| {
+        let mut cluster = all_see("0-5000", "5001-10000", "10001-16383");
+        let silence = |it: Node| Silent { seen: it.me, why: String::new(), refused: false };
+        cluster.silent = cluster.nodes.drain(answering..).map(silence).collect();
+        for seen in cluster.nodes.iter_mut().flat_map(|node| &mut node.others) {
+            seen.connected = false;
+        }
+        let status = Status {
+            info: info(&format!("{PRIMARY} cluster_stats_messages_received:{received}")),
+            settings: named(&[]),
+            users: named(&[]),
+            functions: named(&[]),
+            migrations: Ok(Vec::new()),
+        };
+        let statuses = [(cluster.nodes[0].me.id, status)].into_iter().collect();
+        let remedy = examine_all(&cluster, &statuses).remove(0).remedy;
+        ["CLUSTER MEET", "--give-up-lost"].map(|text| remedy.contains(text))
+    };
+    assert_eq!(advice(1, 0), [true, false]);
+    assert_eq!(advice(1, 9), [true, true]);
+    assert_eq!(advice(2, 9), [false, true]);
+}
+
 /// The findings for primaries `h:97` and `h:98` and the first one's replica `h:99`, without those
 /// of the topology. `change` edits their statuses, which are healthy and equal.
 fn findings(change: impl FnOnce(&mut [Status; 3])) -> Vec<String> {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Finding, list, refusals};
 use crate::base::{NodeId, Slot, SlotSet};
-use crate::tools::client::{Direction, Health, Member, Topology, ranges};
+use crate::tools::client::{Direction, Health, Member, Silent, Topology, ranges};
 use crate::tools::cluster::few_shards::{self, SINGLE_SHARD};
 use crate::tools::cluster::promotion;
 use crate::tools::cluster::status::{Named, Statuses};
@@ -93,7 +93,8 @@ fn silent(topology: &Topology, statuses: &Statuses, found: &mut Vec<Finding>) {
             false => format!("{address}{owns} does not answer: {why}"),
         };
         let kind = if seen.slots.is_empty() { Finding::error } else { Finding::blocker };
-        let finding = kind(what, remedy.to_owned());
+        let advice = remedy_for_new_address(topology, statuses, silent, remedy);
+        let finding = kind(what, advice.unwrap_or_else(|| remedy.to_owned()));
         found.push(match remedy {
             ABSENT_REMEDY => finding.under_autopilot(REPLACE_REMEDY),
             PROMOTE_REMEDY => {
@@ -109,6 +110,33 @@ fn silent(topology: &Topology, statuses: &Statuses, found: &mut Vec<Finding>) {
             ));
         }
     }
+}
+
+/// The remedy for a silent node that may run at an unknown address. A node announces a new address
+/// to its peers' old ones, so nodes lose each other only if they move together.
+fn remedy_for_new_address(
+    topology: &Topology,
+    statuses: &Statuses,
+    silent: &Silent,
+    otherwise: &str,
+) -> Option<String> {
+    let runs = silent.refused || silent.why.contains("certificate");
+    if runs || topology.is_reached(silent.seen.id) || topology.nodes.len() > topology.silent.len() {
+        return None;
+    }
+    let entry = &topology.nodes.first()?.me;
+    let meet = format!(
+        "if it runs at a new address, send `CLUSTER MEET NEW-IP NEW-PORT` to {}",
+        entry.address
+    );
+    // A node that has received nothing since it started has not seen its peers fail.
+    let info = statuses.get(&entry.id).and_then(|status| status.info.as_ref().ok());
+    Some(match info.and_then(|info| info.reported("cluster_stats_messages_received")) {
+        Some(0) => format!(
+            "{meet}; otherwise start it. If its data is lost, see `redpoll cluster fix --help`"
+        ),
+        _ => format!("{meet}. Otherwise, {otherwise}"),
+    })
 }
 
 fn several_owners(topology: &Topology, found: &mut Vec<Finding>) {
