@@ -6,6 +6,7 @@ use super::reply::lossy;
 use super::{Address, Link, Login, ToolError, Topology, discovery, ranges};
 use crate::base::{NodeId, SlotSet};
 use crate::resp::Value;
+use crate::shard::Term;
 
 /// A node's fields by name.
 #[derive(Clone, Debug, Default)]
@@ -145,6 +146,12 @@ impl Info {
     /// Whether this shard member (`min-replicas-to-ack`) still has every write it acknowledged.
     pub fn is_intact(&self) -> bool {
         self.number("shard_whole") == 1
+    }
+
+    /// The last term in this shard member's log. Releases up to 0.4.0 do not report it, and their
+    /// `shard_term` is no substitute: it also rises when an outdated node campaigns.
+    pub fn log_term(&self) -> Option<Term> {
+        self.text("shard_log_term").parse().ok()
     }
 
     /// Whether a node is on the member list of this node's shard (`min-replicas-to-ack`).

@@ -266,12 +266,14 @@ pub(super) fn best_replica<'a>(
             && promotion::has_copy(topology, replica, info)
             && !promotion::has_keys_of_another_shard(session, primary, (replica, info))
     };
-    let best = replicas.iter().max_by_key(|it| (has_copy(it), it.1.is_intact(), it.1.offset()));
+    let best = replicas
+        .iter()
+        .max_by_key(|it| (has_copy(it), it.1.is_intact(), it.1.log_term(), it.1.offset()));
     let best = best.map(|best| match promotion::check_quorum(session, topology, best.0) {
         Ok(()) => (best.0, has_copy(best)),
         Err(_) => {
-            let furthest = promotion::furthest(&replicas, best);
-            (furthest, furthest.id != best.0.id || has_copy(best))
+            let chosen = promotion::most_up_to_date(&replicas, has_copy).unwrap_or(best).0;
+            (chosen, chosen.id != best.0.id || has_copy(best))
         }
     });
     best.ok_or_else(|| ToolError::Usage(format!("{} has no replica that answers", primary.name())))

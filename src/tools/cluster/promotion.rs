@@ -1,6 +1,6 @@
 //! Whether a replica can take over from a primary that does not answer.
 
-use super::Session;
+use super::{Session, show};
 use crate::base::{NodeId, Slot};
 use crate::resp::Value;
 use crate::tools::client::discovery::{ADDRESS_REUSED, NO_ADDRESS};
@@ -68,11 +68,28 @@ fn continues_log_of(info: &Info, other: &Info) -> bool {
     has_data && shared >= other.offset() && info.offset() > other.offset()
 }
 
-/// The node that loses the least in a failover without a quorum: `best`, unless a recovering node
-/// has a log that extends that of `best`.
-pub(super) fn furthest<'a>(nodes: &[(&'a Member, Info)], best: &(&'a Member, Info)) -> &'a Member {
+/// The node that loses the least in a failover without a quorum. Of the nodes that have data, it
+/// has the newest term in its log, and is intact if possible, unless a recovering node has a log
+/// that extends its own. The last node wins a tie. Warns if the terms cannot be compared.
+pub(super) fn most_up_to_date<'a, 'n>(
+    nodes: &'n [(&'a Member, Info)],
+    has_data: impl Fn(&(&'a Member, Info)) -> bool,
+) -> Option<&'n (&'a Member, Info)> {
+    let with_data: Vec<_> = nodes.iter().filter(|node| has_data(node)).collect();
+    let are_terms_known = with_data.iter().all(|(_, info)| info.log_term().is_some());
+    if !are_terms_known && with_data.len() > 1 {
+        let names: Vec<String> = with_data.iter().map(|(node, _)| node.name()).collect();
+        show::notice(&show::warning(&format!(
+            "not all of {} report the last term in their logs, so the chosen node may be a former \
+             primary that lacks newer writes",
+            names.join(", ")
+        )));
+    }
+    let term = |info: &Info| info.log_term().filter(|_| are_terms_known);
+    let best = with_data.into_iter().max_by_key(|(_, it)| (term(it), it.is_intact(), it.offset()));
+    let best = best.or_else(|| nodes.iter().max_by_key(|(_, it)| (it.is_intact(), it.offset())))?;
     let ahead = nodes.iter().filter(|(_, info)| continues_log_of(info, &best.1));
-    ahead.max_by_key(|(_, info)| info.offset()).unwrap_or(best).0
+    ahead.max_by_key(|(_, info)| info.offset()).or(Some(best))
 }
 
 /// Why the shard of the replica that reported `info` cannot elect a primary, as a sentence without
@@ -130,6 +147,26 @@ pub(super) fn check_quorum(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::tools::client::member;
+
+    #[test]
+    fn newest_term_wins_over_an_intact_former_primary_with_a_longer_log() {
+        let id = "a".repeat(40);
+        let lines = member::parse(&format!("{id} h:1@2 myself,master - 0 0 1 connected")).unwrap();
+        let winner = |old_term: &str, new_term: &str, new_keys: u64| {
+            let old = "master_replid:a master_repl_offset:900 shard_whole:1 db0:keys=1";
+            let new = format!("master_replid:b master_repl_offset:300 db0:keys={new_keys}");
+            let nodes = [(old, old_term), (new.as_str(), new_term)].map(|(fields, term)| {
+                let text = format!("{fields} shard_log_term:{term}-{id}");
+                (&lines[0], Info::parse(&text.replace(' ', "\r\n")))
+            });
+            most_up_to_date(&nodes, |(_, info)| info.keys() > 0).unwrap().1.offset()
+        };
+        assert_eq!(winner("9", "10", 1), 300);
+        assert_eq!(winner("9", "9", 1), 900);
+        assert_eq!(winner("9", "10", 0), 900, "the newer node has lost its data");
+        assert_eq!(winner("unknown", "10", 1), 900, "a missing term is not an old one");
+    }
 
     #[test]
     fn higher_offset_counts_only_in_a_log_that_continues_the_other() {

@@ -229,6 +229,9 @@ pub(super) const FIELDS: &[Field] = &[
             .map(|term| term.to_string())
             .into()
     }),
+    text("shard_log_term", "The last term in this node's log, if that is known.", |it| {
+        it.replication().shard.as_ref().and_then(|shard| Some(shard.log_term?.to_string())).into()
+    }),
     gauge(
         "shard_whole",
         "1 if this node is intact: it has every write that it acknowledged.",

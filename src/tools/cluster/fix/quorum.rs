@@ -35,12 +35,11 @@ fn forced_leader<'a>(
     if nodes.iter().any(|(_, info)| info.is_loading() || has_quorum(info)) {
         return None;
     }
-    let rank = |(node, info): &&(&Member, Info)| {
+    let has_data = |(node, info): &(&Member, Info)| {
         let is_foreign = promotion::has_keys_of_another_shard(session, primary, (node, info));
-        let has_data = info.is_intact() || info.keys() > 0 && !is_foreign;
-        (info.is_intact(), has_data, info.offset())
+        info.is_intact() || info.keys() > 0 && !is_foreign
     };
-    nodes.iter().max_by_key(rank).map(|best| promotion::furthest(&nodes, best))
+    promotion::most_up_to_date(&nodes, has_data).map(|(node, _)| *node)
 }
 
 /// Forces a failover in each shard without a quorum, after asking the user. Returns the steps.
