@@ -32,6 +32,16 @@ fn rebalance_follows_weights_and_resumes_its_plan() {
     assert!(kept.contains("\"moved\":true"), "{kept}");
     assert_eq!(slots_of(&cluster.nodes[0]), 5400);
     assert!(!std::path::Path::new(&plan).exists(), "it is carried out");
+
+    // Repeating the call does not replace the finished plan's goal by the default one.
+    let weight = format!("{}=0.9", nodes[0]);
+    done(&["rebalance", &nodes[1], "--weight", &weight, "--plan", &plan, "--yes"]);
+    let weighted = slots_of(&cluster.nodes[0]);
+    let repeated = done(&["rebalance", &nodes[1], "--plan", &plan, "--yes"]);
+    assert!(repeated.contains("is finished"), "{repeated}");
+    assert_eq!(slots_of(&cluster.nodes[0]), weighted);
+    let asked = done(&["rebalance", &nodes[1], "--by", "slots", "--plan", &plan, "--dry-run"]);
+    assert!(asked.contains("would move"), "{asked}");
 }
 
 #[test]

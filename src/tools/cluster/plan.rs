@@ -103,7 +103,7 @@ pub(super) fn print_plan(session: &Session, topology: &Topology, moves: &[Move],
     super::expansion::warn(session, topology, moves);
 }
 
-/// Writes a plan file atomically.
+/// Writes a plan file atomically, and deletes the finished plan that had its name.
 ///
 /// # Errors
 /// If the file cannot be written.
@@ -121,7 +121,8 @@ pub(super) fn write(
         new.file.write_all((serde_json::to_string_pretty(&file)? + "\n").as_bytes())?;
         new.commit(path, Durable::Either)
     });
-    written.map_err(|cause| failed("write", path, cause))
+    written.map_err(|cause| failed("write", path, cause))?;
+    remove(&finished(path))
 }
 
 /// Reads a plan file; `None` if it does not exist.
@@ -193,11 +194,24 @@ impl File {
     }
 }
 
-/// Deletes a plan file, if it exists.
+/// The name that a plan file gets when all its slots have moved.
+pub(super) fn finished(path: &Path) -> PathBuf {
+    with_suffix(path, ".done")
+}
+
+/// Renames a plan that is done, so that a repeated call knows what it was for.
 ///
 /// # Errors
-/// If it cannot be deleted.
-pub(super) fn remove(path: &Path) -> Result<(), ToolError> {
+/// If it cannot be renamed.
+pub(super) fn finish(path: &Path) -> Result<(), ToolError> {
+    match fs::rename(path, finished(path)) {
+        Err(cause) if cause.kind() != ErrorKind::NotFound => Err(failed("rename", path, cause)),
+        _ => Ok(()),
+    }
+}
+
+/// Deletes a plan file, if it exists.
+fn remove(path: &Path) -> Result<(), ToolError> {
     match fs::remove_file(path) {
         Err(cause) if cause.kind() != ErrorKind::NotFound => Err(failed("delete", path, cause)),
         _ => Ok(()),

@@ -36,7 +36,8 @@ pub(super) struct Options {
     /// --by, --weight or --threshold ask for a different one.
     ///
     /// A plan is refused if one of its slots has meanwhile moved to a third shard: delete the file
-    /// to plan again. A plan that you decline to resume is renamed to FILE.declined.
+    /// to plan again. A plan that you decline to resume is renamed to FILE.declined, and a finished
+    /// plan to FILE.done.
     #[arg(long, value_name = "FILE")]
     plan: Option<PathBuf>,
     /// Primaries without slots always take part; a weight of zero keeps one out.
@@ -70,6 +71,11 @@ impl Options {
 
     fn threshold(&self) -> f64 {
         self.threshold.unwrap_or(DEFAULT_THRESHOLD)
+    }
+
+    /// Whether the command line says what to balance, instead of leaving that to a saved plan.
+    fn has_request(&self) -> bool {
+        self.by.is_some() || self.threshold.is_some() || !self.weight.is_empty()
     }
 
     /// The nodes and weights of `--weight`.
@@ -122,6 +128,10 @@ pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError>
     let request = options.request(&topology)?;
     let saved = saved_moves(session, &topology, options, &request)?;
     let is_resumed = saved.is_some();
+    if !is_resumed && would_undo_finished_plan(session, options, &request)? {
+        let outcome = Outcome::new(&topology, &[]);
+        return session.show.result(&Report { outcome, oversized_slots: Vec::new() });
+    }
     let mut moves = unfinished_moves(session, &topology)?;
     let (planned, oversized_slots) = match saved {
         Some(saved) => (saved, Vec::new()),
@@ -135,7 +145,6 @@ pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError>
     // A new plan is saved only now, so that neither "no" nor Ctrl-C at the prompt leaves it behind.
     match (&options.plan, &proposed) {
         (Some(path), Err(ToolError::Declined)) if is_resumed => plan::set_aside(path)?,
-        (Some(path), Ok(_)) if !is_resumed && moves.is_empty() => plan::remove(path)?,
         (Some(path), Ok(_)) if !is_resumed => plan::write(path, &topology, &request, &moves)?,
         _ => {}
     }
@@ -143,10 +152,32 @@ pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError>
     if proposed? {
         outcome.perform(session, &topology, &moves, &options.moving)?;
     }
-    if let Some(path) = options.plan.as_ref().filter(|_| !options.dry_run) {
-        plan::remove(path).map_err(|error| error.after("all slots of the plan have moved"))?;
+    let is_done = !options.dry_run || (moves.is_empty() && !is_resumed);
+    if let Some(path) = options.plan.as_ref().filter(|_| is_done) {
+        plan::finish(path).map_err(|error| error.after("all slots of the plan have moved"))?;
     }
     session.show.result(&Report { outcome, oversized_slots })
+}
+
+/// Whether the call only repeats `--plan` for a finished plan that had another goal than the
+/// default `request`. Tells the user if so.
+fn would_undo_finished_plan(
+    session: &Session,
+    options: &Options,
+    request: &Request,
+) -> Result<bool, ToolError> {
+    let Some(path) = options.plan.as_ref().filter(|_| !options.has_request()) else {
+        return Ok(false);
+    };
+    let path = plan::finished(path);
+    let would_undo = plan::read(&path)?.is_some_and(|file| file.request.as_ref() != Some(request));
+    if would_undo {
+        session.show.say(show::good(&format!(
+            "nothing to move: the plan in {} is finished; give --by or --weight for a new one",
+            path.display()
+        )));
+    }
+    Ok(would_undo)
 }
 
 /// The rest of the plan in the file, unless the options ask for a different plan.
@@ -159,7 +190,7 @@ fn saved_moves(
     let Some(path) = &options.plan else { return Ok(None) };
     let Some(file) = plan::read(path)? else { return Ok(None) };
     let name = path.display();
-    if options.by.is_some() || options.threshold.is_some() || !options.weight.is_empty() {
+    if options.has_request() {
         match &file.request {
             Some(saved) if saved == request => {}
             Some(_) => {
