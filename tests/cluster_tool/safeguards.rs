@@ -382,6 +382,8 @@ fn fix_with_replace_keeps_the_stray_value_after_a_conflict() {
     let entry = address(owner);
     expect_ok(owner, "SET {b} owned");
     add_stray_key(&cluster.nodes[1], owner);
+    fails(&["fix", &entry, "--dry-run"], 0, "may be outdated");
+    assert!(!run(&["fix", &entry, "--dry-run", "--delete-stray-keys"]).err.contains("outdated"));
     fails(&["fix", &entry, "--yes"], 1, "with different values");
     done(&["fix", &entry, "--yes", "--replace"]);
     assert_eq!(owner.client().run("GET {b}").text(), "stray");

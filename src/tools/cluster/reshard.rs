@@ -8,7 +8,7 @@ use super::balance::{self, Move, Owned, Reason};
 use super::health;
 use super::mover::{MoveOptions, carry_out, travelling};
 use super::sizes::{Measure, measure};
-use super::{Session, plan, show};
+use super::{Session, fix, plan, show};
 use crate::base::{NodeId, SlotSet};
 use crate::tools::client::discovery::settled;
 use crate::tools::client::{Address, ToolError, Topology, ranges};
@@ -189,6 +189,7 @@ pub(super) fn propose(
         return Ok(false);
     }
     plan::print_plan(session, topology, moves, by.name());
+    fix::warn_of_revived_keys(topology, moves);
     if dry_run {
         session.show.say(format!("{} slots would move", moves.len()));
         return Ok(false);

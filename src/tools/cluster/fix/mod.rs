@@ -89,6 +89,7 @@ pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError>
         slots: line.slots,
     }));
     print_steps(session, &lines);
+    warn_of_stray_keys(&topology, &repairs, &moves);
     let has_steps = !lines.is_empty();
     lines.splice(..0, given_up);
     if options.dry_run && !lines.is_empty() {
@@ -149,6 +150,25 @@ fn repairs_and_moves(
         }
     }
     Ok((repairs, moves))
+}
+
+fn warn_of_stray_keys(topology: &Topology, repairs: &[Repair], moves: &[Move]) {
+    let brought = repairs.iter().filter(|repair| matches!(repair.kind, Kind::Bring(_)));
+    let imported = one_sided_imports(topology);
+    let moved = moves.iter().map(|one| one.slot).filter(|slot| imported.contains(*slot));
+    let slots: SlotSet = brought.flat_map(|repair| repair.slots.iter()).chain(moved).collect();
+    if !slots.is_empty() {
+        show::notice(&show::warning(&format!(
+            "this makes any stray keys in slots {} readable again. They may be outdated, as after \
+             a restart from an old data file: `fix --delete-stray-keys` deletes them instead",
+            ranges::show_short(&slots)
+        )));
+    }
+}
+
+/// Warns if `moves` take over the import that a node starts when it loads stray keys.
+pub(super) fn warn_of_revived_keys(topology: &Topology, moves: &[Move]) {
+    warn_of_stray_keys(topology, &[], moves);
 }
 
 /// The number of shards that `cluster-single-shard` or the autopilot's settings declare. `None`

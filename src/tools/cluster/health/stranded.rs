@@ -52,7 +52,9 @@ pub(in crate::tools::cluster) fn find(
                     primary.address,
                     total(counts)
                 );
-                found.push(Finding::error(what, "`fix` moves them to the owners of the slots"));
+                let remedy = "`fix` moves them to the owners of the slots; if they are outdated, \
+                    use `fix --delete-stray-keys`";
+                found.push(Finding::error(what, remedy));
             }
             Err(why) => failures.push((primary.name(), why)),
         }
