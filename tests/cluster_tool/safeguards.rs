@@ -404,6 +404,8 @@ fn primary_with_stray_keys_keeps_its_last_slot() {
     add_stray_key(leaving, owner);
     let remove = ["del-node", &entry, &name, "--yes"];
     fails(&remove, 3, "would lose these keys");
+    let drain = format!("{name}=0");
+    fails(&["rebalance", &entry, "--weight", &drain, "--dry-run"], 0, "would lose these keys");
     fails(&["reshard", &entry, "--to", &entry, "--range", "1", "-y"], 3, "would lose these keys");
     done(&["fix", &entry, "--yes"]);
     done(&remove);

@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use super::balance::{self, Move, Owned, Reason};
 use super::health;
-use super::mover::{MoveOptions, carry_out, travelling};
+use super::mover::{MoveOptions, carry_out, check_moves, travelling};
 use super::sizes::{Measure, measure};
 use super::{Session, fix, plan, show};
 use crate::base::{NodeId, SlotSet};
@@ -192,6 +192,9 @@ pub(super) fn propose(
     fix::warn_of_revived_keys(topology, moves);
     if dry_run {
         session.show.say(format!("{} slots would move", moves.len()));
+        if let Err(error) = check_moves(session, topology, moves) {
+            show::notice(&show::warning(&format!("without --dry-run, this would fail: {error}")));
+        }
         return Ok(false);
     }
     session.show.confirm(&format!("Move {} slots?", moves.len()))?;

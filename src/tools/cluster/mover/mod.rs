@@ -95,6 +95,19 @@ struct Work<'a> {
     progress: Progress,
 }
 
+/// The checks that precede any move. They change nothing.
+///
+/// # Errors
+/// If the moves would lose keys, or a node does not answer.
+pub(super) fn check_moves(
+    session: &Session,
+    topology: &Topology,
+    moves: &[Move],
+) -> Result<(), ToolError> {
+    steps::check_databases(&mut session.links(), topology, moves)?;
+    drained::check_stray_keys(session, topology, moves)
+}
+
 /// Moves the slots, and returns the number of keys that were moved one by one.
 ///
 /// # Errors
@@ -105,9 +118,8 @@ pub(super) fn carry_out(
     moves: &[Move],
     options: &MoveOptions,
 ) -> Result<usize, ToolError> {
+    check_moves(session, topology, moves)?;
     let mut links = session.links();
-    steps::check_databases(&mut links, topology, moves)?;
-    drained::check_stray_keys(session, topology, moves)?;
     drained::forbid_promotion(session, topology, moves)?;
     steps::close_arrived(&mut links, topology)?;
     // Open slots come first, because a node with an open slot refuses atomic migrations.
