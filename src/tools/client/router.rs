@@ -56,6 +56,13 @@ impl Request {
         let shape = Shape { slot, name, parts: 1, replies_per_part: commands.len() + 2 };
         Request { shape, parts: vec![bytes] }
     }
+
+    fn into_transaction(self) -> Request {
+        match self.shape.replies_per_part {
+            1 => Request::transaction(self.shape.name, self.shape.slot, &self.parts),
+            _ => self,
+        }
+    }
 }
 
 /// The final reply to a request, or the node's refusal of one of its commands.
@@ -114,6 +121,8 @@ pub struct Router {
     window: usize,
     disruptions: u64,
     checkpoints: Option<Vec<Checkpoint>>,
+    /// The node that sent the latest reply, and the request that it answered.
+    answered: (usize, Pending),
 }
 
 impl Router {
@@ -127,6 +136,7 @@ impl Router {
             window: WINDOW_MAX,
             disruptions: 0,
             checkpoints: None,
+            answered: (0, Pending::default()),
         }
     }
 
@@ -189,6 +199,66 @@ impl Router {
     /// Also if the node refuses the request.
     pub fn call(&mut self, request: impl Fn() -> Request) -> Reply {
         self.run(&[()], |()| request())?.pop().expect("one reply for each request")
+    }
+
+    /// Compare-and-set with WATCH: runs `request` as a transaction, provided that `key` has the
+    /// DUMP payload and the PEXPIRETIME of `expected`. Returns the reply to EXEC, or `None` if the
+    /// key differs. If the user may not run WATCH, the request runs without a comparison.
+    ///
+    /// # Errors
+    /// As [`Router::call`].
+    pub fn call_if_unchanged(
+        &mut self,
+        key: &[u8],
+        expected: &[Value; 2],
+        request: impl Fn() -> Request,
+    ) -> Result<Option<Value>, ToolError> {
+        let transaction = || request().into_transaction();
+        let read = || {
+            Request::pipeline(
+                "WATCH",
+                key,
+                &[&[b"WATCH", key], &[b"DUMP", key], &[b"PEXPIRETIME", key]],
+            )
+        };
+        let is_retried = |error: &ToolError| {
+            error.is_temporary() || error.is_reply("MOVED ") || error.is_reply("ASK ")
+        };
+        wait_for("the cluster to accept commands", STALL_LIMIT, || {
+            let result = match self.call(read) {
+                Ok(found) if found.items().is_some_and(|items| items.ends_with(expected)) => {
+                    self.continue_on_link(&transaction())
+                }
+                Ok(_) => Ok(None),
+                Err(error) if error.is_forbidden() => self.call(transaction).map(Some),
+                Err(error) => Err(error),
+            };
+            // A WATCH that is left on a connection could abort a later transaction.
+            self.links.forget();
+            match result {
+                Err(error) if is_retried(&error) => {
+                    self.disruptions += 1;
+                    Ok(Poll::Pending { progress: 0, reason: with_causes(&error) })
+                }
+                result => result.map(Poll::Done),
+            }
+        })
+    }
+
+    /// Sends a transaction once, on the connection that brought the latest reply. Returns `None` if
+    /// that connection is gone, or its WATCH has aborted the transaction.
+    fn continue_on_link(&mut self, request: &Request) -> Result<Option<Value>, ToolError> {
+        let (node, pending) = self.answered;
+        let (mut link, true) = self.links.take(&self.addresses[node])? else { return Ok(None) };
+        if pending.asked.is_some() {
+            link.send(&encode_command(&["ASKING"]))?;
+        }
+        request.parts.iter().try_for_each(|part| link.send(part))?;
+        let reply = read_reply(&mut link, request.shape, pending)?;
+        if let Some(text) = reply.error() {
+            return Err(link.refusal(&[request.shape.name], text));
+        }
+        Ok(matches!(reply, Value::Array(_)).then_some(reply))
     }
 
     /// Runs one request for each item, in no particular order, and returns the replies in the
@@ -284,6 +354,7 @@ impl Router {
             for (pending, shape) in requests {
                 match link.as_mut().ok().map(|link| read_reply(link, shape, pending)) {
                     Some(Ok(reply)) => {
+                        self.answered = (node, pending);
                         batch.replies[pending.index] =
                             self.handle(node, shape, reply, pending, batch);
                         if batch.replies[pending.index].is_some() {

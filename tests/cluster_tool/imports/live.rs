@@ -181,3 +181,24 @@ fn functions_and_consumer_groups_arrive_though_tracking_does_not_report_them() {
     import.interrupt(0);
     assert!(on_all_nodes(&cluster, "FCALL mine 0", |reply| reply == Value::Int(3)));
 }
+
+/// A value that is too large for one command is built under another name, which takes a while.
+#[test]
+#[ignore = "slow"]
+fn a_write_during_the_copy_of_a_large_value_is_not_overwritten() {
+    let (source, cluster) = setup(&["CONFIG SET rdbcompression no", "SET {b} first"]);
+    let owner = &cluster.nodes[0];
+    run_all(owner, &["CONFIG SET proto-max-bulk-len 1mb"]);
+    let mut import = Import::live(owner, &source, &[]);
+    let mut client = owner.client();
+    run_all(&source, &["SETRANGE {b} 20000000 x"]);
+    let write = "if #redis.call('KEYS', 'redpoll-partial:*') == 0 then return 0 end \
+        redis.call('SET', KEYS[1], 'mine') return 1";
+    eventually("the application writes during or after the copy", || {
+        client.call(&["EVAL", write, "1", "{b}"]).int() == 1
+            || client.run("STRLEN {b}").int() > 5 && client.run("SET {b} mine").is_ok()
+    });
+    import.signal("INT");
+    eventually("the import ends", || import.child.try_wait().expect("our child").is_some());
+    assert_eq!(client.run("STRLEN {b}").int(), 4, "the application's value is kept");
+}

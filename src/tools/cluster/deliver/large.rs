@@ -10,7 +10,7 @@
 use bytes::BytesMut;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{COMPARABLE_BYTES, KeyWriter, Outcome, payload};
+use super::{COMPARABLE_BYTES, KeyWrite, KeyWriter, Outcome, payload};
 use crate::base::{Millis, Slot};
 use crate::engine::unix_millis;
 use crate::keyspace::{Encode, EntryRef};
@@ -41,9 +41,8 @@ enum Built {
 /// The state of writing one large key to the cluster.
 pub(super) struct LargeKey<'a> {
     writer: &'a mut KeyWriter,
-    key: &'a [u8],
+    write: &'a KeyWrite,
     payload: &'a [u8],
-    expiry: Option<Millis>,
     /// The temporary names of the value while it is built, and when it is finished.
     partial: Vec<u8>,
     finished: Vec<u8>,
@@ -55,13 +54,12 @@ pub(super) struct LargeKey<'a> {
 impl<'a> LargeKey<'a> {
     pub(super) fn new(
         writer: &'a mut KeyWriter,
-        key: &'a [u8],
+        write: &'a KeyWrite,
         payload: &'a [u8],
-        expiry: Option<Millis>,
     ) -> LargeKey<'a> {
-        let partial = temporary_name(key);
+        let partial = temporary_name(&write.key);
         let finished = [&partial[..], b":finished"].concat();
-        LargeKey { writer, key, payload, expiry, partial, finished, commands: Vec::new(), bytes: 0 }
+        LargeKey { writer, write, payload, partial, finished, commands: Vec::new(), bytes: 0 }
     }
 
     /// # Errors
@@ -93,7 +91,8 @@ impl<'a> LargeKey<'a> {
     /// Returns `None` if the temporary key was damaged.
     fn attempt(&mut self) -> Result<Option<Outcome>, ToolError> {
         if !self.writer.replace {
-            let exists = self.writer.router.call(|| Request::new("EXISTS", self.key, &[]))?;
+            let exists =
+                self.writer.router.call(|| Request::new("EXISTS", &self.write.key, &[]))?;
             if exists.as_int() == Some(1) {
                 return Ok(Some(Outcome::Exists));
             }
@@ -184,7 +183,8 @@ impl<'a> LargeKey<'a> {
         let mut commands = std::mem::take(&mut self.commands);
         self.bytes = 0;
         commands.push(encode_command(&[b"PEXPIRE".as_slice(), &self.partial[..], TEMPORARY_TTL]));
-        let request = || Request::transaction("a piece of it", Slot::of(self.key), &commands);
+        let request =
+            || Request::transaction("a piece of it", Slot::of(&self.write.key), &commands);
         self.writer.router.call(request).map(drop)
     }
 
@@ -225,20 +225,20 @@ impl<'a> LargeKey<'a> {
             [b"EVAL".as_slice(), JOIN_SCRIPT, b"2", &self.partial, &self.finished, TEMPORARY_TTL];
         let name =
             "EVAL, which joins a value above proto-max-bulk-len or client-query-buffer-limit";
-        let request = || Request::pipeline(name, self.key, &[&command]);
+        let request = || Request::pipeline(name, &self.write.key, &[&command]);
         self.writer.router.call(request).map(drop)
     }
 
     /// Gives the temporary key its expiry and its real name in one step.
     fn rename(&mut self) -> Result<Outcome, ToolError> {
-        let key = self.key;
+        let key = &self.write.key[..];
         let temporary = &self.finished[..];
-        let expiry = self.expiry;
+        let expiry = self.write.expiry;
         let replace = self.writer.replace;
         let is_absolute = self.writer.absolute_expiry;
         let rename: &[u8] = if replace { b"RENAME" } else { b"RENAMENX" };
         let expire: &[u8] = if is_absolute { b"PEXPIREAT" } else { b"PEXPIRE" };
-        let reply = self.writer.router.call(|| {
+        let reply = self.write.commit(&mut self.writer.router, || {
             let time = super::expiry_argument(expiry, is_absolute);
             let set_expiry = match expiry {
                 Some(_) => encode_command(&[expire, temporary, time.as_bytes()]),
@@ -249,14 +249,15 @@ impl<'a> LargeKey<'a> {
         });
         let is_expired = expiry.is_some_and(|at| at.is_over(unix_millis()));
         match reply {
-            Ok(reply) if reply.items().and_then(<[Value]>::last) == Some(&Value::Int(0)) => {
+            Ok(None) => Ok(Outcome::Exists),
+            Ok(Some(reply)) if reply.items().and_then(<[Value]>::last) == Some(&Value::Int(0)) => {
                 Ok(Outcome::Exists)
             }
             Ok(_) => Ok(Outcome::Written),
             // An expiry in the past has deleted the temporary key. RESTORE would have succeeded.
             Err(ToolError::Refused { answer, .. }) if is_expired && answer.contains("no such") => {
                 if replace {
-                    self.writer.router.call(|| Request::new("DEL", key, &[]))?;
+                    self.write.commit(&mut self.writer.router, || Request::new("DEL", key, &[]))?;
                 }
                 Ok(Outcome::Written)
             }

@@ -40,9 +40,23 @@ pub(super) struct KeyWrite {
     pub payload: Option<Vec<u8>>,
     /// The Unix time at which the key expires.
     pub expiry: Option<Millis>,
+    /// The replies to DUMP and PEXPIRETIME that the key must still have, or else it is kept.
+    pub expected: Option<[Value; 2]>,
 }
 
 impl KeyWrite {
+    /// Sends the request that changes the key. Returns `None` if the key is not as expected.
+    fn commit(
+        &self,
+        router: &mut Router,
+        request: impl Fn() -> Request,
+    ) -> Result<Option<Value>, ToolError> {
+        match &self.expected {
+            Some(expected) => router.call_if_unchanged(&self.key, expected, request),
+            None => router.call(request).map(Some),
+        }
+    }
+
     fn size(&self) -> usize {
         self.key.len() + self.payload.as_ref().map_or(0, Vec::len)
     }
@@ -151,12 +165,13 @@ impl KeyWriter {
     pub(super) fn flush(&mut self) -> Result<(), ToolError> {
         self.batch_bytes = 0;
         let writes = std::mem::take(&mut self.batch).into_values();
-        let (small, large): (Vec<_>, Vec<_>) = writes.partition(|it| self.takes_one_command(it));
+        let (small, large): (Vec<_>, Vec<_>) =
+            writes.partition(|it| it.expected.is_none() && self.takes_one_command(it));
         let replace = self.replace;
         let absolute_expiry = self.absolute_expiry;
         let disruptions = self.router.disruptions();
         let replies = self.router.run(&small, |it| it.request(replace, absolute_expiry))?;
-        let outcomes = replies.into_iter().map(outcome_of).map(Some);
+        let outcomes = replies.into_iter().map(|reply| Some(outcome_of(reply.map(Some))));
         let unsent = large.into_iter().map(|write| (write, None));
         let mut existing = Vec::new();
         let mut failure = None;
@@ -229,9 +244,12 @@ impl KeyWriter {
     fn write_one(&mut self, write: &KeyWrite) -> Result<Outcome, ToolError> {
         match &write.payload {
             Some(payload) if !self.takes_one_command(write) => {
-                LargeKey::new(self, &write.key, payload, write.expiry).write()
+                LargeKey::new(self, write, payload).write()
             }
-            _ => outcome_of(self.router.call(|| write.request(self.replace, self.absolute_expiry))),
+            _ => {
+                let request = || write.request(self.replace, self.absolute_expiry);
+                outcome_of(write.commit(&mut self.router, request))
+            }
         }
     }
 
@@ -287,8 +305,9 @@ pub(super) fn command_limit(nodes: &[Address], links: &mut Links, most: usize) -
     values.filter_map(|value| usize::try_from(value).ok()).fold(most, usize::min)
 }
 
-fn outcome_of(reply: Result<Value, ToolError>) -> Result<Outcome, ToolError> {
+fn outcome_of(reply: Result<Option<Value>, ToolError>) -> Result<Outcome, ToolError> {
     match reply {
+        Ok(None) => Ok(Outcome::Exists),
         Err(error) if error.is_reply("BUSYKEY") => Ok(Outcome::Exists),
         reply => reply.map(|_| Outcome::Written),
     }

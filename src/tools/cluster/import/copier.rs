@@ -328,8 +328,8 @@ impl<'a> Copier<'a> {
         Request::pipeline("EVAL", key, &[&[head, tail].concat()])
     }
 
-    /// Writes values that are very large, or that the target needs in another format. For a key
-    /// that exists, the comparison and this write are not atomic.
+    /// Writes values that are very large, or that the target needs in another format. A key that
+    /// has changed in the target since the comparison is kept.
     fn write_special(&mut self, writes: &[&Write<'_>]) -> Result<(), ToolError> {
         for primary in &mut self.target.primaries.all {
             primary.written_offset = Primary::UNKNOWN_OFFSET;
@@ -342,7 +342,10 @@ impl<'a> Copier<'a> {
                 let Reading { payload, fingerprint, .. } = write.source;
                 let payload = (!fingerprint.is_absent()).then(|| payload.to_vec());
                 let key = write.key.to_vec();
-                writer.send(KeyWrite { key, payload, expiry: fingerprint.expiry() })?;
+                let old = &write.target;
+                let expected = replaces
+                    .then(|| [Value::Bulk(old.payload.clone()), Value::Int(old.raw_expiry)]);
+                writer.send(KeyWrite { key, payload, expiry: fingerprint.expiry(), expected })?;
             }
             writer.flush()?;
         }

@@ -181,10 +181,10 @@ impl<'a> Pass<'a> {
             let entry = value.into_entry(b"", None, 0);
             let payload = Some(dump::write(Object::of(entry.view()), true));
             drop(entry);
-            return self.writer.send(KeyWrite { key, payload, expiry });
+            return self.writer.send(KeyWrite { key, payload, expiry, expected: None });
         }
         let expiry = expiry.into_iter().chain(last_field_expiry(&value)).min();
-        self.checks.push(KeyWrite { key, payload: None, expiry });
+        self.checks.push(KeyWrite { key, payload: None, expiry, expected: None });
         if self.checks.len() >= CHECKS_TOGETHER { self.flush() } else { Ok(()) }
     }
 
