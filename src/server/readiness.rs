@@ -60,8 +60,8 @@ pub(super) fn data_obstacle(server: &Server) -> Option<&'static str> {
     if !server.replication.is_replica() && !has_primary {
         return lacks_write_quorum(server).then_some(NO_WRITE_QUORUM);
     }
-    let is_linked = server.replication.is_replica() && server.replication.lock().is_linked();
-    if !is_linked {
+    let is_in_sync = server.replication.is_replica() && server.replication.lock().is_in_sync();
+    if !is_in_sync {
         return Some("not in sync with the primary");
     }
     // A replica that is no member has no writes to recover. In a cluster it still waits to become

@@ -44,6 +44,26 @@ fn outdated_replica_deletes_its_keys_before_it_serves() {
 
 #[test]
 #[ignore = "slow"]
+fn primary_that_shuts_down_has_the_keys_of_an_unlinked_replica_deleted() {
+    // With this factor no replica is too old.
+    let settings = format!("{CACHE} --cluster-replica-validity-factor 0");
+    let mut fleet = Fleet::formed(3, 1, &settings);
+    let shard = fleet.shards().remove(1);
+    let key = replicated_key(&fleet.nodes[shard[0]]);
+    let replica = &fleet.nodes[shard[1]];
+    replica.client().check("CONFIG SET primaryuser nobody primaryauth wrong => +OK");
+    replica.client().check("CLIENT KILL TYPE master => 1");
+    let primary = &mut fleet.nodes[shard[0]];
+    primary.client().check(&format!("DEL {key} => 1"));
+    primary.client().check("CONFIG SET shutdown-timeout 0 => +OK");
+    primary.stop();
+    let replica = &fleet.nodes[shard[1]];
+    eventually("the replica serves", || serves(replica, key));
+    replica.client().check(&format!("GET {key} => null"));
+}
+
+#[test]
+#[ignore = "slow"]
 fn empty_replica_serves_while_its_primary_stays_away() {
     let mut fleet = Fleet::formed(3, 1, CACHE);
     let shard = fleet.shards().remove(0);

@@ -136,9 +136,12 @@ impl<'a> Shard<'a> {
         let membership = self.primary.live.and_then(|it| it.membership.as_ref());
         self.live().find_map(|node| {
             let is_listed = membership.is_none_or(|it| it.members.contains(&node.me.id));
+            let entry = self.primary.live.and_then(|primary| primary.entry(node.me.id));
+            let is_silent = entry.is_some_and(|entry| entry.is_failing);
             let problem = (node.local.is_loading.then_some("it is loading its dataset"))
                 .or(node.local.link_problem.as_deref())
                 .or(node.shard_problem())
+                .or(is_silent.then_some("its primary does not reach it"))
                 .or((!is_listed).then_some("it is not yet a member of its shard"))?;
             Some(format!("waiting for {}: {problem}", node.me.name()))
         })

@@ -113,12 +113,14 @@ impl<'a> Outage<'a> {
         self.inventory.poll.all().filter(|it| it.me.primary == Some(self.shard.primary.entry.id))
     }
 
-    /// Whether a replica's data was already too old for an election when another node last heard
-    /// from the primary. Without such a witness, the primary may have taken writes until now.
+    /// Whether the primary has shut down without reaching a replica, or the replica's data was
+    /// already too old for an election when another node last heard from the primary. Without such
+    /// a witness, the primary may have taken writes until now.
     fn is_outdated(&self, replica: &Status) -> bool {
         let witnesses = self.inventory.poll.all().filter(|node| node.me.id != replica.me.id);
         let silences = witnesses.filter_map(|it| it.entry(self.shard.primary.entry.id)?.silent_for);
-        replica.too_old_for > silences.min().unwrap_or(0)
+        let mut entries = self.inventory.poll.all().filter_map(|node| node.entry(replica.me.id));
+        entries.any(|entry| entry.is_outdated) || replica.too_old_for > silences.min().unwrap_or(0)
     }
 
     /// The most up-to-date of the replicas that have a valid copy and may fail over.

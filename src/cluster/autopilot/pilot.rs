@@ -177,12 +177,17 @@ impl Pilot {
         self.attempts = None;
         self.blocked_since = None;
         let has_data = me.is_in_shard_with_slots() && me.local.link_problem.is_none();
+        let has_silent_replica =
+            me.others.iter().any(|it| it.is_failing && it.primary == Some(me.me.id));
         let theirs = &coordinator.local;
         let verdict = match theirs.verdict.state {
             State::Blocked => theirs.verdict.clone(),
             _ if theirs.shape != me.local.shape => readiness::other_shape(coordinator, me),
             State::Ok if !has_data && !is_spare => {
                 State::Working.because("this node does not have its shard's data yet")
+            }
+            State::Ok if has_silent_replica => {
+                State::Working.because("this node does not reach one of its replicas")
             }
             _ => theirs.verdict.clone(),
         };

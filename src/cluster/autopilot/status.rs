@@ -59,10 +59,12 @@ pub struct Entry {
     pub is_connected: bool,
     /// Milliseconds since the node's last frame, if the reporting process has heard from it.
     pub silent_for: Option<u64>,
+    /// The node is a replica whose primary has shut down without reaching it.
+    pub is_outdated: bool,
 }
 
 impl Entry {
-    fn of(node: &Node, now: Millis) -> Entry {
+    fn of(machine: &Machine, node: &Node, now: Millis) -> Entry {
         let silence = now.since(node.gossip.data_received);
         Entry {
             id: node.id,
@@ -79,6 +81,7 @@ impl Entry {
             is_failing: node.has(NodeFlags::FAILING | NodeFlags::NOADDR),
             is_connected: node.is_me() || node.gossip.outbound.is_some(),
             silent_for: node.gossip.has_sent_heartbeat.then_some(silence.0),
+            is_outdated: machine.is_outdated(node),
         }
     }
 
@@ -249,7 +252,8 @@ impl Status {
     pub fn of(machine: &Machine, mut local: Local, now: Millis) -> Status {
         let table = machine.table();
         let follows_primary = local.upstream.is_some() && local.upstream == table.me().primary;
-        if table.me().is_replica() && !follows_primary && local.link_problem.is_none() {
+        let is_in_sync = follows_primary && !machine.is_primary_silent();
+        if table.me().is_replica() && !is_in_sync && local.link_problem.is_none() {
             local.link_problem = Some("it is not in sync with its primary".to_owned());
         }
         let jobs = machine.jobs();
@@ -259,8 +263,8 @@ impl Status {
         let unfinished = || jobs.iter().filter(|job| !job.stage.is_over());
         let is_migrating = unfinished().next().is_some();
         let mut status = Status {
-            me: Entry::of(table.me(), now),
-            others: others.map(|node| Entry::of(node, now)).collect(),
+            me: Entry::of(machine, table.me(), now),
+            others: others.map(|node| Entry::of(machine, node, now)).collect(),
             banned: machine.banned().collect(),
             token: Token::default(),
             has_lease: now < machine.lease(),

@@ -2,6 +2,7 @@
 
 use super::Context;
 use crate::base::Millis;
+use crate::cluster::frame::NodeFlags;
 
 /// The time in which a process that was paused reads what its link has buffered.
 const DRAIN_TIME: Millis = Millis(1000);
@@ -63,6 +64,25 @@ impl Dataset {
 }
 
 impl Context {
+    /// Whether this replica's stream has made no progress for a node timeout.
+    pub fn is_stream_stalled(&self) -> bool {
+        self.dataset.stalled_for(self.now) >= self.settings.node_timeout
+    }
+
+    /// Whether this replica's primary has been silent for a node timeout, although the link may
+    /// still be open. An idle primary sends only a periodic PING on that link. So the bus must
+    /// confirm the silence, unless that PING is overdue too.
+    pub fn is_primary_silent(&self) -> bool {
+        let Some(primary) = self.table.me().primary.and_then(|id| self.table.get(id)) else {
+            return false;
+        };
+        let idle_time = match primary.has(NodeFlags::FAILING) {
+            true => Millis::ZERO,
+            false => self.settings.repl_ping_replica_period,
+        };
+        self.dataset.has_synced() && self.dataset.age.since(idle_time) > self.settings.node_timeout
+    }
+
     /// For how long this replica's data has been older than `cluster-replica-validity-factor`
     /// allows. A cache prefers a miss to an old value, and so uses the stricter age.
     pub fn data_too_old_for(&self) -> Millis {

@@ -13,7 +13,7 @@ use super::lease::Lease;
 use crate::base::{ConfigEpoch, NodeId};
 use crate::cluster::context::Context;
 use crate::cluster::frame::{Body, Header, MessageFlags};
-use crate::cluster::gossip::{Bus, failure, lease_grant};
+use crate::cluster::gossip::{Bus, failure, lease_grant, outdated};
 use crate::cluster::ownership::by_epoch;
 
 /// The reason for denying a failover vote.
@@ -33,6 +33,9 @@ pub enum Refusal {
     /// Its primary is not marked FAIL, and the request is not forced.
     #[error("the candidate's primary is up")]
     PrimaryIsFine,
+    /// The candidate's primary has shut down without reaching it.
+    #[error("the candidate's keys are outdated")]
+    KeysOutdated,
     /// This node granted another node a lease for those slots, which has not expired.
     #[error("another node holds a lease for the slots")]
     LeaseHeld,
@@ -87,6 +90,9 @@ pub fn check_vote_request(
     let steps_down = primary.is_me() && wait.is_waiting(cx);
     if !failure::needs_failover(cx, primary) && !forced && !steps_down {
         return Err(Refusal::PrimaryIsFine);
+    }
+    if !forced && replica.is_some_and(|node| outdated::is_outdated(cx, node)) {
+        return Err(Refusal::KeysOutdated);
     }
     // A primary that has announced its own FAIL does not rely on a lease.
     if !forced && !steps_down && !failure::has_announced_own_failure(cx, primary) {

@@ -106,6 +106,8 @@ bitflags! {
         /// set if the hostname is the only extension, so that the sender is not mistaken for Redis
         /// 7.0. A redpoll flag.
         const ANNOUNCEMENT_WITHHELD = 1 << 8;
+        /// The FAIL message names a replica whose keys are outdated. A redpoll flag.
+        const OUTDATED = 1 << 9;
     }
 }
 

@@ -91,8 +91,13 @@ pub fn discount_pause(cx: &mut Context, now: Millis) {
 
 pub(super) fn report_failure(cx: &mut Context, id: NodeId, reporter: NodeId) {
     let now = cx.now;
-    if let Some(node) = cx.table.gossip_mut(id, KEY) {
-        node.failure_reports.insert(reporter, now);
+    let is_by_primary = cx.table.get(id).is_some_and(|node| node.primary == Some(reporter));
+    let Some(node) = cx.table.gossip_mut(id, KEY) else { return };
+    let is_new = node.failure_reports.insert(reporter, now).is_none();
+    // Only the link between a replica and its primary seems broken, so this node's flags will not
+    // change. A new view wakes the autopilot.
+    if is_new && is_by_primary && node.ping_sent.is_none() && cx.settings.has_autopilot {
+        cx.refresh_view();
     }
 }
 

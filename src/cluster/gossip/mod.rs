@@ -10,6 +10,7 @@ pub mod handshake;
 pub mod introduction;
 pub mod lease_grant;
 mod links;
+pub mod outdated;
 mod pings;
 mod primary_identity;
 pub mod receive;

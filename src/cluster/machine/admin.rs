@@ -8,7 +8,7 @@ use crate::cluster::admin::{Admin, AdminContext, Failover, membership, slots};
 use crate::cluster::error::AdminError;
 use crate::cluster::failover::{Observation, handover};
 use crate::cluster::frame::{Body, NodeFlags};
-use crate::cluster::gossip::failure;
+use crate::cluster::gossip::{failure, outdated};
 use crate::cluster::io::Action;
 use crate::cluster::ownership::CommandReply;
 use crate::cluster::ownership::by_epoch::open_slots;
@@ -24,6 +24,27 @@ impl Machine {
         self.begin(now);
         self.bus.send_to(&mut self.cx, replica, Body::MfStart);
         self.finish(out);
+    }
+
+    /// On a cache's primary that is about to exit: reports its replicas as outdated, except the
+    /// `responsive` ones. Returns whether there was any. The driver then waits briefly for
+    /// [`Machine::have_peers_answered`].
+    pub fn report_outdated_replicas(
+        &mut self,
+        now: Millis,
+        responsive: &[NodeId],
+        out: &mut Vec<Action>,
+    ) -> bool {
+        self.begin(now);
+        let is_reported = self.bus.report_outdated_replicas(&mut self.cx, responsive);
+        self.finish(out);
+        is_reported
+    }
+
+    /// Whether all reachable nodes have answered the pings that this node had sent by that time.
+    #[must_use]
+    pub fn have_peers_answered(&self, at: Millis) -> bool {
+        outdated::have_peers_answered(&self.cx, at)
     }
 
     /// Records whether this process is shutting down. A replica then accepts no handover, and
@@ -90,7 +111,7 @@ impl Machine {
             Admin::GiveUpData => membership::give_up_data(cx)?,
             Admin::TakeLostSlots(slots) => self.take_lost_slots(slots, caller)?,
             Admin::AbandonShard => self.abandon_shard(caller)?,
-            Admin::DropOutdatedKeys => self.drop_outdated_keys(),
+            Admin::DropOutdatedKeys => self.drop_stalled_keys(),
             Admin::Reset { hard } => self.reset(*hard, caller)?,
             Admin::SaveConfig => cx.save_durably(),
         }

@@ -8,6 +8,7 @@ use arc_swap::ArcSwap;
 use super::Machine;
 use crate::base::{Epoch, Millis, NodeId, Slot, SlotSet};
 use crate::cluster::frame::NodeFlags;
+use crate::cluster::gossip::outdated;
 use crate::cluster::jobs::Jobs;
 use crate::cluster::migration::{grant, import};
 use crate::cluster::ownership::by_log::{self, claims};
@@ -171,6 +172,17 @@ impl Machine {
     #[must_use]
     pub fn has_synced(&self) -> bool {
         self.cx.table.me().is_replica() && self.cx.dataset.has_synced()
+    }
+
+    /// Whether this replica's primary has been silent for a node timeout.
+    #[must_use]
+    pub fn is_primary_silent(&self) -> bool {
+        self.cx.is_primary_silent()
+    }
+
+    /// Whether the primary of that replica has shut down without reaching it.
+    pub(in crate::cluster) fn is_outdated(&self, replica: &Node) -> bool {
+        outdated::is_outdated(&self.cx, replica)
     }
 
     /// For how long this replica's data has been too old for an election.

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use tracing::info;
 
 use super::Machine;
-use crate::base::{ConfigEpoch, NodeId, SlotSet};
+use crate::base::{ConfigEpoch, Millis, NodeId, SlotSet};
 use crate::cluster::failover::{manual, voter};
 use crate::cluster::frame::{Body, Header, HeartbeatKind, MessageFlags};
 use crate::cluster::gossip::{Incoming, PeerCheck, announcement, failure, introduction, receive};
@@ -40,11 +40,21 @@ impl Machine {
             }
             (_, Body::ShardMessage(message)) => self.receive_shard_message(link, sender, message),
             (None, _) => {} // all other frames from an unknown node are ignored
+            (Some(sender), Body::Fail(node))
+                if frame.header.message_flags.contains(MessageFlags::OUTDATED) =>
+            {
+                if node != cx.my_id() {
+                    bus.on_outdated_report(cx, sender, node);
+                } else if cx.table.me().gossip.replication_offset > 0 {
+                    self.drop_stalled_keys();
+                }
+            }
             (Some(sender), Body::Fail(node)) => {
                 failure::on_fail_message(cx, sender, node);
-                if sender == node && cx.table.me().primary == Some(node) {
+                let is_own_primary = sender == node && cx.table.me().primary == Some(node);
+                if is_own_primary && cx.data_too_old_for() > Millis::ZERO {
                     // The primary has restarted empty, and waits while this replica has data.
-                    self.drop_outdated_keys();
+                    self.drop_stalled_keys();
                 }
             }
             (Some(_), Body::Publish(message)) => cx.emit(Action::Deliver { message, shard: false }),
@@ -138,6 +148,7 @@ impl Machine {
 
     fn on_header(&mut self, sender: NodeId, header: &Header) {
         receive::apply_header(&mut self.cx, sender, header);
+        self.bus.review_outdated(&mut self.cx, sender);
         slot_map::record_epochs(&mut self.cx, sender, header);
         if header.message_flags.contains(MessageFlags::PAUSED) {
             self.manual.on_primary_paused(&self.cx, sender, header.offset);

@@ -60,9 +60,10 @@ impl Machine {
         }
     }
 
-    /// Deletes the keys of a cache's replica, if they are too old for an election.
-    pub(super) fn drop_outdated_keys(&mut self) {
-        let is_outdated = self.cx.settings.gives_up_lost && self.cx.data_too_old_for().0 > 0;
+    /// Deletes the keys of a cache's replica, unless its stream has made progress within a node
+    /// timeout. So a late request does not delete the keys of a newer sync.
+    pub(super) fn drop_stalled_keys(&mut self) {
+        let is_outdated = self.cx.settings.gives_up_lost && self.cx.is_stream_stalled();
         if let Some(primary) = self.cx.table.me().primary.filter(|_| is_outdated) {
             self.cx.replicate_from(primary, OldData::Obsolete);
         }

@@ -131,6 +131,8 @@ pub struct GossipState {
     pub failed_at: Millis,
     /// When it last announced its own FAIL, which a primary does after restarting without data.
     pub own_fail_at: Option<Millis>,
+    /// When this node last learned that the primary of that replica was shutting down without it.
+    pub outdated_at: Option<Millis>,
     pub replication_offset: u64,
     /// The link opened by the peer.
     pub inbound: Option<LinkId>,
@@ -213,6 +215,7 @@ impl Node {
             &mut self.failover.voted_at,
             &mut self.failover.orphaned_since,
             &mut self.gossip.met_at,
+            &mut self.gossip.outdated_at,
         ];
         let times = times.into_iter().chain(optional.into_iter().flatten());
         let times = times.chain(&mut self.gossip.unanswered);

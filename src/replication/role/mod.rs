@@ -103,6 +103,12 @@ impl Role {
         self.upstream.as_ref().is_none_or(|upstream| upstream.link == LinkStatus::Connected)
     }
 
+    /// Whether the link to the primary is up, and not silent. Always true on a primary.
+    #[must_use]
+    pub fn is_in_sync(&self) -> bool {
+        self.is_linked() && !self.upstream.as_ref().is_some_and(|upstream| upstream.is_silent)
+    }
+
     /// The number of online replicas that have sent something in the last `max_lag` seconds.
     #[must_use]
     pub fn good_replicas(&self, now: Millis, max_lag: u64) -> usize {

@@ -49,6 +49,9 @@ pub struct Upstream {
     pub link: LinkStatus,
     /// When the replica last received something from the primary.
     pub last_received: Millis,
+    /// The primary has been silent for a node timeout, so an open link is not in sync. Only a
+    /// cluster's node sets this.
+    pub is_silent: bool,
     /// When the link went down. `None` if it is up or has never been up.
     pub down_since: Option<Millis>,
     /// While the link is down: when the data last matched that of a primary of this node's shard.
@@ -71,6 +74,7 @@ impl Upstream {
             node: None,
             link: LinkStatus::Connect,
             last_received: now,
+            is_silent: false,
             down_since: None,
             matched_at: None,
             transfer: None,

@@ -11,6 +11,9 @@ use crate::server::process::side_thread;
 use crate::state::Server;
 use crate::state::conditions::Condition;
 
+/// The shortest silence of a replica that counts. A replica acknowledges once a second.
+const SILENCE_MIN: Millis = Millis(2000);
+
 impl Bus {
     /// Whether this node is a primary that owns slots.
     pub(in crate::server) fn serves_slots(&self) -> bool {
@@ -34,6 +37,28 @@ impl Bus {
             Step::AskInStream(replica) => ask_in_stream(&server, replica),
         }
         step == Step::Done
+    }
+
+    /// On a cache's primary: reports the replicas that have no link, or have been silent on it for
+    /// a node timeout. Returns whether there was any.
+    pub(in crate::server) fn report_outdated_replicas(&mut self, now: Millis) -> bool {
+        let Some(server) = self.server.clone() else { return false };
+        let timeout = server.settings().cluster_node_timeout.max(SILENCE_MIN);
+        let is_responsive =
+            |it: &&Replica| it.phase == Phase::Online && !it.has_timed_out(now, timeout);
+        let role = server.replication.lock();
+        let responsive: Vec<NodeId> =
+            role.replicas.values().filter(is_responsive).filter_map(|it| it.node).collect();
+        drop(role);
+        let is_reported =
+            self.machine.report_outdated_replicas(now, &responsive, &mut self.actions);
+        self.perform();
+        is_reported
+    }
+
+    /// Whether all reachable nodes have answered the pings that this node had sent by that time.
+    pub(in crate::server) fn have_peers_answered(&self, at: Millis) -> bool {
+        self.machine.have_peers_answered(at)
     }
 
     fn observe(&self, server: &Server) -> Observation {

@@ -370,7 +370,10 @@ impl Bus {
     /// Reports the replication offset and the age of the data to the state machine.
     fn report_replication(&mut self, now: Millis) {
         let Some(server) = &self.server else { return };
-        let role = server.replication.lock();
+        let mut role = server.replication.lock();
+        if let Some(upstream) = &mut role.upstream {
+            upstream.is_silent = self.machine.is_primary_silent();
+        }
         // The replication thread may not have performed a demotion yet.
         let unlinked =
             if self.machine.table().me().is_replica() { Millis::MAX } else { Millis::ZERO };

@@ -30,6 +30,7 @@ use crate::state::{Mail, Server};
 /// The error for SHUTDOWN callers when the shutdown fails or is aborted.
 const SHUTDOWN_FAILED: CmdError = CmdError::text("ERR Errors trying to SHUTDOWN. Check logs.");
 const GATEWAYS_WAIT_MAX: Millis = Millis(2000);
+const PEERS_WAIT_MAX: Millis = Millis(2000);
 
 /// What a shutdown waits for, in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,6 +42,10 @@ enum Stage {
     },
     Replicas {
         deadline: Millis,
+    },
+    /// Waits until the other nodes have received a cache's report of its outdated replicas.
+    Peers {
+        reported_at: Millis,
     },
     Aof,
     Snapshot,
@@ -191,6 +196,16 @@ impl ControlLoop {
             set_goal(server, &ending.goal);
             return true;
         }
+        self.leave_replicas(now)
+    }
+
+    /// Stops waiting for replicas; false if the process is to end now.
+    fn leave_replicas(&mut self, now: Millis) -> bool {
+        let is_reported = self.bus.as_mut().is_some_and(|bus| bus.report_outdated_replicas(now));
+        if let Some(ending) = self.ending.as_mut().filter(|_| is_reported) {
+            ending.stage = Stage::Peers { reported_at: now };
+            return true;
+        }
         self.flush_aof()
     }
 
@@ -207,6 +222,11 @@ impl ControlLoop {
             }
             (Stage::Replicas { deadline }, _) => {
                 let is_over = now >= deadline || lagging(&self.server, &ending.goal) == 0;
+                !is_over || self.leave_replicas(now)
+            }
+            (Stage::Peers { reported_at }, _) => {
+                let is_over = now.since(reported_at) >= PEERS_WAIT_MAX
+                    || self.bus.as_ref().is_none_or(|bus| bus.have_peers_answered(reported_at));
                 !is_over || self.flush_aof()
             }
             (Stage::Aof, Flush::Failed) if !ending.options.force => {
@@ -275,7 +295,7 @@ impl ControlLoop {
         true
     }
 
-    /// Stops waiting for replicas and has the AOF completed; false if the process is to end now.
+    /// Has the AOF completed; false if the process is to end now.
     fn flush_aof(&mut self) -> bool {
         let Some(ending) = &mut self.ending else { return true };
         let server = &self.server;

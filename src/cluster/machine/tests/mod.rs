@@ -10,6 +10,7 @@ mod lease;
 mod lease_grant;
 mod leaving;
 mod membership;
+mod outdated;
 mod ownership;
 mod primary_identity;
 mod saving;

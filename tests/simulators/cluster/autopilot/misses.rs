@@ -34,6 +34,30 @@ fn outdated_replica_never_serves_its_keys() {
 }
 
 #[test]
+fn planned_restart_never_leaves_the_shard_to_a_silent_replica() {
+    for (is_isolated, downtime) in
+        [false, true].into_iter().flat_map(|it| [(it, Millis(200)), (it, LONG)])
+    {
+        let mut fleet = formed(CACHE, 3, 1);
+        let (primary, replica) = pair(&fleet, 1);
+        if is_isolated {
+            isolate(&mut fleet, &[replica])
+        } else {
+            fleet.world.network.cut_pair(primary, replica)
+        }
+        // The replica's data is still valid for an election when its primary has gone.
+        within(&mut fleet, 8000, "the link is down", |it| {
+            !it.world.stored(replica).link.iter().any(|link| link.is_up())
+        });
+        fleet.world.shut_down_for(primary, downtime);
+        within(&mut fleet, 5000, "the primary exits", |it| !it.world.running().contains(&primary));
+        fleet.world.network.heal_partition();
+        within(&mut fleet, 10_000, "the old keys are gone", |it| !has_keys(it, replica));
+        within(&mut fleet, 15_000, "all slots are served", serves_all_slots);
+    }
+}
+
+#[test]
 fn replica_keeps_its_keys_however_long_its_primary_has_been_gone() {
     let mut fleet = formed(CACHE, 3, 1);
     let shards = [pair(&fleet, 0), pair(&fleet, 1)];

@@ -101,6 +101,26 @@ impl World {
         let after = self.pause_left(node) + up_to(&mut self.rng, self.plane.timing.shutdown);
         let incarnation = self.nodes[node].incarnation;
         self.schedule(after, Event::Exit { node, incarnation, downtime });
+        if self.nodes[node].settings.gives_up_lost && self.is_awake(node) {
+            self.report_outdated_replicas(node);
+        }
+    }
+
+    /// Lets a cache's primary report the replicas whose link is down. That happens as its shutdown
+    /// begins, because a simulated node does not wait for the answers.
+    fn report_outdated_replicas(&mut self, node: usize) {
+        let stores = self.running().into_iter().map(|it| self.stored(it));
+        let linked = stores
+            .filter(|it| it.upstream == Some(node) && it.link.iter().any(|link| link.is_up()));
+        let responsive: Vec<_> = linked.map(|it| it.me).collect();
+        let now = self.local_now(node);
+        let mut actions = Vec::new();
+        let machine = self.nodes[node].machine.as_mut().expect("it runs");
+        if machine.report_outdated_replicas(now, &responsive, &mut actions) {
+            self.note(format!("node {node} reports outdated replicas"));
+        }
+        self.perform(node, actions);
+        self.step_member(node);
     }
 
     pub(super) fn exit(&mut self, node: usize, downtime: Millis) {
