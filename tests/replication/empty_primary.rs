@@ -64,6 +64,23 @@ fn replica_is_promoted_when_its_primary_restarts_empty() {
 }
 
 #[test]
+#[ignore = "slow"]
+fn an_empty_shard_keeps_its_primary_after_a_restart() {
+    let (mut cluster, replica) = cluster(Redpoll, Redpoll);
+    cluster.nodes[0].client().check(&format!("DEL {KEY} => 1"));
+    wait_until_in_sync(&cluster.nodes[0], &[&replica]);
+    cluster.nodes[0].kill();
+    eventually("the link is down", || info(&replica, "master_link_status") == "down");
+    cluster.nodes[0].restart();
+    let primary = &cluster.nodes[0];
+    eventually("the primary serves", || primary.client().call(&["SET", KEY, "new"]).is_ok());
+    eventually("the other primary has cleared FAIL", || {
+        nodes_seen_by(&cluster.nodes[1]).iter().all(|node| !node.has_flag("fail"))
+    });
+    wait_until_in_sync(primary, &[&replica]);
+}
+
+#[test]
 fn a_primary_that_comes_back_with_its_data_or_without_replicas_serves() {
     let (mut cluster, mut replica) = cluster(Redpoll, Redpoll);
     assert!(cluster.nodes[0].client().run("SAVE").is_ok());

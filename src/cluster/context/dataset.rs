@@ -2,7 +2,7 @@
 
 use super::Context;
 use crate::base::Millis;
-use crate::cluster::frame::NodeFlags;
+use crate::cluster::frame::{Contents, NodeFlags};
 
 /// The time in which a process that was paused reads what its link has buffered.
 const DRAIN_TIME: Millis = Millis(1000);
@@ -13,6 +13,7 @@ pub struct Dataset {
     pub is_loaded: bool,
     /// It was not empty when it was loaded, and this node has not changed its shard since.
     pub had_keys: bool,
+    pub contents: Contents,
     /// On a replica: the time since it last received a byte from a primary of its shard, or noticed
     /// the end of that link. It is [`Millis::MAX`] if the data did not come from one.
     pub age: Millis,

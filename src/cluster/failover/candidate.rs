@@ -14,6 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tracing::{info, warn};
 
+use super::empty_primary::is_shard_empty;
 use super::lease::Lease;
 use super::manual::ManualFailover;
 use super::shard_failover;
@@ -281,7 +282,7 @@ fn primary_to_replace(cx: &Context, bridge: &Bridge, manual: &ManualFailover) ->
     let me = cx.table.me();
     let primary = cx.table.get(me.primary?)?;
     let forbidden = cx.settings.replica_no_failover && !manual.can_start();
-    let wanted = failure::needs_failover(cx, primary)
+    let wanted = (failure::needs_failover(cx, primary) && !is_shard_empty(cx, primary))
         || manual.can_start()
         || bridge.is_abandoned_by(cx, primary);
     // A primary without slots may still hold keys of a slot that it is importing.

@@ -4,8 +4,11 @@
 //! So it serves neither keys nor replicas for a while, and broadcasts a FAIL message about itself,
 //! which Redis nodes also accept. Its replicas then start a normal failover election. The primary
 //! votes too, so that a majority exists even if it is the only primary. If no replica takes over in
-//! time, it serves its empty dataset. A cache does so once it knows that its replicas are empty
-//! too.
+//! time, it serves its empty dataset.
+//!
+//! The primary stops waiting at once if the whole shard is empty. It and its replicas report their
+//! [`Contents`] in each header, and such replicas start no election. The primary's report ends with
+//! its wait, which clears the FAIL flag on the other nodes.
 //!
 //! A primary that is still loading does not serve either. If it has an eligible replica, it stays
 //! silent on the bus. A load that exceeds the node timeout thus triggers a failover, and a quick
@@ -15,8 +18,8 @@ use tracing::{info, warn};
 
 use crate::base::{Millis, SlotSet};
 use crate::cluster::context::Context;
-use crate::cluster::frame::{Body, NodeFlags};
-use crate::cluster::gossip::Bus;
+use crate::cluster::frame::{Body, Contents, NodeFlags};
+use crate::cluster::gossip::{Bus, send};
 use crate::cluster::topology::{Node, NodeTable};
 
 /// The interval between FAIL broadcasts. Nodes that reach this one clear the flag after a while.
@@ -68,6 +71,7 @@ impl TakeoverWait {
             let wait_ms = takeover_timeout(cx).0;
             warn!(wait_ms, "primary restarted without data: waiting for a replica to take over");
             *self = TakeoverWait::Requested { since: cx.now, announced: None };
+            self.report_contents(cx, bus);
             bus.end_silence(cx);
             self.tick(cx, bus);
         } else {
@@ -75,11 +79,37 @@ impl TakeoverWait {
         }
     }
 
-    /// Periodically broadcasts this node's own FAIL, until the wait ends or no replica is eligible.
     pub fn tick(&mut self, cx: &mut Context, bus: &mut Bus) {
+        self.request_takeover(cx, bus);
+        self.report_contents(cx, bus);
+    }
+
+    /// Updates the contents in this node's headers, and sends a change to the nodes that act on it.
+    pub fn report_contents(&self, cx: &mut Context, bus: &mut Bus) {
+        let me = cx.table.me();
+        let primary = me.primary;
+        let before = me.gossip.contents;
+        let mut contents = cx.dataset.contents;
+        let matters = self.is_requested() || (me.is_replica() && cx.dataset.is_loaded);
+        if contents.has_no_keys() && !(matters && may_skip_takeover(cx)) {
+            contents = Contents::Keys;
+        }
+        send::set_own_contents(cx, contents);
+        match primary {
+            Some(primary) if contents != before && contents.has_no_keys() => {
+                bus.send_pongs(cx, |node| node.id == primary || node.primary == Some(primary));
+            }
+            None if contents != before && before.has_no_keys() => bus.send_pongs(cx, |_| true),
+            _ => {}
+        }
+    }
+
+    /// Periodically broadcasts this node's own FAIL, until the wait ends or no replica is eligible.
+    fn request_takeover(&mut self, cx: &mut Context, bus: &mut Bus) {
         let TakeoverWait::Requested { since, announced } = *self else { return };
-        if eligible_replicas(&cx.table).all(|replica| is_empty_cache(cx, replica)) {
-            info!("no replica is eligible for failover: serving without data");
+        let is_empty = |it: &Node| has_no_more_than(it, cx.table.me()) || is_empty_cache(cx, it);
+        if eligible_replicas(&cx.table).all(is_empty) {
+            info!("no replica that is eligible for failover has data: serving without data");
             self.end(cx, bus);
         } else if cx.now.since(since) >= takeover_timeout(cx) {
             warn!("no replica has taken over: serving without data");
@@ -108,8 +138,41 @@ impl TakeoverWait {
 
 /// If this node is a primary with slots: its replicas that are eligible for automatic failover.
 fn eligible_replicas(table: &NodeTable) -> impl Iterator<Item = &Node> {
-    let replicas = table.replicas_of(table.my_id());
-    replicas.filter(|it| table.me().is_voter() && !it.has(NodeFlags::FAIL | NodeFlags::NOFAILOVER))
+    table.replicas_of(table.my_id()).filter(|it| table.me().is_voter() && is_eligible(it))
+}
+
+fn is_eligible(replica: &Node) -> bool {
+    !replica.has(NodeFlags::FAIL | NodeFlags::NOFAILOVER)
+}
+
+/// Whether this node's shard may do without a takeover if it is empty. With the durability
+/// guarantee, shard votes decide instead. And a node that reports no contents would keep the
+/// primary marked FAIL for two node timeouts, unless a replica takes over.
+fn may_skip_takeover(cx: &Context) -> bool {
+    let is_older = |node: &Node| {
+        node.gossip.has_sent_heartbeat && node.gossip.contents == Contents::Unreported
+    };
+    cx.settings.replicas_to_ack == 0
+        && !cx.shard_hard_state().requires_quorum
+        && !cx.table.iter().any(is_older)
+}
+
+/// Whether both nodes report no keys, and the replica would lose no functions in a sync.
+fn has_no_more_than(replica: &Node, primary: &Node) -> bool {
+    primary.gossip.contents.has_no_keys() && replica.gossip.contents <= primary.gossip.contents
+}
+
+/// Whether a primary is running, and reports that it waits for a takeover without keys.
+pub(super) fn is_waiting_without_keys(cx: &Context, primary: &Node) -> bool {
+    primary.gossip.contents.has_no_keys()
+        && primary.gossip.own_fail_at.is_some()
+        && cx.now.since(primary.gossip.data_received) < cx.settings.node_timeout
+}
+
+/// Whether a primary waits for a takeover, and will stop because its replicas are empty too.
+pub(super) fn is_shard_empty(cx: &Context, primary: &Node) -> bool {
+    let mut replicas = cx.table.replicas_of(primary.id).filter(|it| is_eligible(it));
+    is_waiting_without_keys(cx, primary) && replicas.all(|it| has_no_more_than(it, primary))
 }
 
 /// Whether a cache's replica has reported that it has no data. It has no files to load any from.

@@ -8,7 +8,7 @@
 use tracing::info;
 
 use super::KEY;
-use super::empty_primary::TakeoverWait;
+use super::empty_primary::{TakeoverWait, is_waiting_without_keys};
 use super::lease::Lease;
 use crate::base::{Millis, Slot};
 use crate::cluster::context::Context;
@@ -61,7 +61,9 @@ impl Health {
         if is_primary && starting && cx.now.since(first) < START_DELAY {
             return State::Down(Why::Starting);
         }
-        let is_reachable = |node: &&Node| node.is_voter() && !node.has(NodeFlags::FAILING);
+        let is_reachable = |node: &&Node| {
+            node.is_voter() && (!node.has(NodeFlags::FAILING) || is_waiting_without_keys(cx, node))
+        };
         let size = cx.table.size();
         let reachable = cx.table.iter().filter(is_reachable).count();
         if reachable < size / 2 + 1 {

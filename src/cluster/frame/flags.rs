@@ -108,6 +108,48 @@ bitflags! {
         const ANNOUNCEMENT_WITHHELD = 1 << 8;
         /// The FAIL message names a replica whose keys are outdated. A redpoll flag.
         const OUTDATED = 1 << 9;
+        /// With [`MessageFlags::HAS_DATA`], the sender's [`Contents`]. Both are redpoll flags.
+        const NO_KEYS = 1 << 10;
+        const HAS_DATA = 1 << 11;
+    }
+}
+
+/// What a node's dataset contains, in ascending order. A node reports less than `Keys` only while
+/// that matters to a primary that has restarted empty.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Contents {
+    Nothing,
+    /// Function libraries, but no keys.
+    Functions,
+    /// The node may have keys.
+    Keys,
+    /// The node is another server, or has release 0.4.0 or older.
+    #[default]
+    Unreported,
+}
+
+impl Contents {
+    #[must_use]
+    pub fn has_no_keys(self) -> bool {
+        self < Contents::Keys
+    }
+
+    pub(in crate::cluster) fn from_flags(flags: MessageFlags) -> Contents {
+        match (flags.contains(MessageFlags::NO_KEYS), flags.contains(MessageFlags::HAS_DATA)) {
+            (true, false) => Contents::Nothing,
+            (true, true) => Contents::Functions,
+            (false, true) => Contents::Keys,
+            (false, false) => Contents::Unreported,
+        }
+    }
+
+    pub(in crate::cluster) fn to_flags(self) -> MessageFlags {
+        match self {
+            Contents::Nothing => MessageFlags::NO_KEYS,
+            Contents::Functions => MessageFlags::NO_KEYS | MessageFlags::HAS_DATA,
+            Contents::Keys => MessageFlags::HAS_DATA,
+            Contents::Unreported => MessageFlags::empty(),
+        }
     }
 }
 

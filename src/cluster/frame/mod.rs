@@ -38,7 +38,7 @@ use crate::shard::ShardMessage;
 pub(crate) use decode::is_ip_text;
 pub use decode::{frame_len, kind_of};
 pub use extension::{Extension, is_name};
-pub use flags::{MessageFlags, NodeFlags};
+pub use flags::{Contents, MessageFlags, NodeFlags};
 pub use transfer::TransferMessage;
 
 /// The size of a header, and thus of the shortest frame.

@@ -7,8 +7,8 @@ use super::{Bus, KEY, NODES_MAX, failure, lease_grant, send};
 use crate::base::{Millis, NodeId};
 use crate::cluster::context::Context;
 use crate::cluster::frame::{
-    Extension, Frame, GossipEntry, Header, Heartbeat, HeartbeatKind, MessageFlags, NodeFlags,
-    kind_of,
+    Contents, Extension, Frame, GossipEntry, Header, Heartbeat, HeartbeatKind, MessageFlags,
+    NodeFlags, kind_of,
 };
 use crate::cluster::link::{Direction, LinkId};
 use crate::cluster::topology::{Address, Node};
@@ -256,6 +256,16 @@ pub fn apply_header(cx: &mut Context, sender: NodeId, header: &Header) {
     node.replication_offset = header.offset;
     node.claims_slots = header.primary.is_none() && !header.slots.is_empty();
     node.healthy_at = header.cluster_ok.then_some(now);
+    let contents = Contents::from_flags(header.message_flags);
+    let before = std::mem::replace(&mut node.contents, contents);
+    // A primary reports that it has no keys only while it asks for a takeover.
+    let has_stopped_waiting = before.has_no_keys() && contents == Contents::Keys;
+    if has_stopped_waiting
+        && node.own_fail_at.take().is_some()
+        && node.flags.contains(NodeFlags::FAIL)
+    {
+        failure::clear_failure(cx, sender);
+    }
 }
 
 pub fn copy_flags(cx: &mut Context, sender: NodeId, header: &Header, heartbeat: &Heartbeat) {

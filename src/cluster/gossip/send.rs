@@ -4,8 +4,8 @@ use super::{Bus, KEY, NODES_MAX, announcement, introduction, lease_grant};
 use crate::base::{Millis, NodeId};
 use crate::cluster::context::Context;
 use crate::cluster::frame::{
-    Body, Extension, Frame, GossipEntry, HEADER_LEN, Header, Heartbeat, HeartbeatKind, Message,
-    MessageFlags, NodeFlags,
+    Body, Contents, Extension, Frame, GossipEntry, HEADER_LEN, Header, Heartbeat, HeartbeatKind,
+    Message, MessageFlags, NodeFlags,
 };
 use crate::cluster::io::Action;
 use crate::cluster::link::{Direction, LinkId};
@@ -42,6 +42,11 @@ pub(super) fn gossip_entry(node: &Node) -> GossipEntry {
 /// Sets the replication offset that this node's headers carry.
 pub fn set_own_offset(cx: &mut Context, offset: u64) {
     cx.table.own_gossip_mut(KEY).replication_offset = offset;
+}
+
+/// Sets the contents that this node's headers report.
+pub fn set_own_contents(cx: &mut Context, contents: Contents) {
+    cx.table.own_gossip_mut(KEY).contents = contents;
 }
 
 impl Bus {
@@ -266,7 +271,7 @@ pub fn header(cx: &Context) -> Header {
     let me = cx.table.me();
     let claim = cx.announced_claim();
     let (port, other_port) = me.gossip.address.wire_ports(false);
-    let mut message_flags = MessageFlags::empty();
+    let mut message_flags = me.gossip.contents.to_flags();
     let has_guarantee = cx.settings.replicas_to_ack > 0 || cx.shard_hard_state().requires_quorum;
     message_flags.set(MessageFlags::SHARD_MESSAGES, has_guarantee);
     message_flags.set(MessageFlags::SLOT_LOG, cx.keeps_slots_in_log());

@@ -10,7 +10,7 @@ pub use self::migration::{
     ExportCommand, ExportEvent, ImportEvent, Order, PausedSlots, Progress, Route, Stage,
     TargetMessage, all_of,
 };
-use super::frame::Message;
+use super::frame::{Contents, Message};
 use super::link::{LinkBuffers, LinkId, Opened};
 use super::settings::Settings;
 use super::topology::ClusterView;
@@ -48,6 +48,9 @@ pub enum Input {
     /// Replication progress. `data_age` is a replica's time since its shard's last byte, or
     /// [`Millis::MAX`] if its data is not from its shard's stream.
     Replication { offset: u64, data_age: Millis },
+    /// What the dataset contains. It is [`Contents::Keys`] while a load or a primary's stream may
+    /// add keys. Sent after each change, before `Loaded` and before any later frame.
+    Contents(Contents),
     /// This replica has connected to that address, and asks whether its primary is the peer. If so,
     /// [`Action::PrimaryConfirmed`] follows, unless another request comes first.
     ConfirmPrimary(ExpectedPrimary),

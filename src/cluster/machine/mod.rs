@@ -166,6 +166,10 @@ impl Machine {
             Input::ConfirmPrimary(expected) => self.identity.start(cx, bus, expected),
             Input::LeadershipTransfer => self.on_leadership_transfer(),
             Input::Replication { offset, data_age } => self.record_replication(offset, data_age),
+            Input::Contents(contents) => {
+                cx.dataset.contents = contents;
+                self.wait.report_contents(cx, bus);
+            }
             Input::WritesPaused { offset } => self.manual.on_writes_paused(cx, bus, offset),
             Input::Saved { number, is_done } => self.on_saved(number, is_done),
             Input::Promoted => {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::announcement::Announcement;
 use crate::base::{ConfigEpoch, Epoch, Millis, NodeId, ReplId, SlotSet};
-use crate::cluster::frame::NodeFlags;
+use crate::cluster::frame::{Contents, NodeFlags};
 use crate::cluster::link::LinkId;
 
 /// The most unanswered pings recorded per node. Further pings are not recorded, because each PONG
@@ -134,6 +134,7 @@ pub struct GossipState {
     /// When this node last learned that the primary of that replica was shutting down without it.
     pub outdated_at: Option<Millis>,
     pub replication_offset: u64,
+    pub contents: Contents,
     /// The link opened by the peer.
     pub inbound: Option<LinkId>,
     /// An outbound connection attempt is in progress.

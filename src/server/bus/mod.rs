@@ -39,12 +39,13 @@ use super::net::listen::{self, ListenError, Service};
 use super::net::{Dialer, Source};
 use super::replication::Replicator;
 use crate::base::{Millis, Rng};
-use crate::cluster::frame::Message;
+use crate::cluster::frame::{Contents, Message};
 use crate::cluster::link::{LinkBuffers, LinkId};
 use crate::cluster::security::LinkPolicy;
 use crate::cluster::{Action, ClusterView, Input, Machine};
 use crate::config::Settings;
 use crate::engine::unix_millis;
+use crate::replication::role::LinkStatus;
 use crate::shard;
 use crate::state::conditions::Condition;
 use crate::state::{Published, Server};
@@ -111,6 +112,8 @@ pub(super) struct Bus {
     reported: Millis,
     /// The machine knows that the dataset is loaded.
     reported_loaded: bool,
+    /// The dataset's contents, as the machine knows them.
+    reported_contents: Contents,
     message_len_max: usize,
     sendbuf_limit: u64,
     dialer: Dialer,
@@ -162,6 +165,7 @@ impl Bus {
             pause_report: None,
             reported: now,
             reported_loaded: false,
+            reported_contents: Contents::Unreported,
             message_len_max: settings.proto_max_bulk_len as usize,
             sendbuf_limit: settings.cluster_link_sendbuf_limit,
             dialer: Dialer::new(Source::new(settings, Vec::new())),
@@ -253,6 +257,7 @@ impl Bus {
 
     /// Translates an event into an input of the state machine, and performs the resulting actions.
     pub(super) fn handle(&mut self, event: Event) {
+        self.report_contents();
         let input = match event {
             Event::Accepted { connection, peer } => return self.accepted(connection, peer),
             Event::Connected { node, connection, ip, bus_port } => {
@@ -293,6 +298,7 @@ impl Bus {
             self.replace_outdated_links();
         }
         if now >= self.machine.next_deadline() {
+            self.report_contents();
             self.report_replication(now);
             self.report_importers();
             self.step(Input::Tick);
@@ -320,7 +326,17 @@ impl Bus {
         let each = server.keyspace.allocated_numbers().map(|db| server.keyspace.occupied_slots(db));
         let slots = each.reduce(|all, slots| all.union(&slots)).unwrap_or_default();
         self.reported_loaded = true;
+        self.report_contents();
         self.step(Input::Loaded { slots });
+    }
+
+    /// Reports a change of what the dataset contains to the state machine.
+    fn report_contents(&mut self) {
+        let Some(server) = &self.server else { return };
+        let contents = if self.reported_loaded { contents_of(server) } else { Contents::Keys };
+        if std::mem::replace(&mut self.reported_contents, contents) != contents {
+            self.step(Input::Contents(contents));
+        }
     }
 
     /// Applies changed settings.
@@ -395,6 +411,25 @@ impl Bus {
             let buffers = LinkBuffers { send_allocated: bytes, send_used: bytes };
             self.step(Input::Buffers { link, buffers });
         }
+    }
+}
+
+/// What a loaded dataset contains. A replica may get keys at any moment while it is in a full sync,
+/// or its link is up.
+fn contents_of(server: &Server) -> Contents {
+    let keyspace = &server.keyspace;
+    let has_keys = || keyspace.allocated_numbers().any(|db| keyspace.counts(db).0 > 0);
+    let is_receiving = || {
+        let link = server.replication.lock().upstream.as_ref().map(|upstream| upstream.link);
+        matches!(link, Some(LinkStatus::Sync | LinkStatus::Connected))
+    };
+    // The link is read first, because the counts are final only once it has ended.
+    if is_receiving() || has_keys() {
+        Contents::Keys
+    } else if server.functions.sources().is_empty() {
+        Contents::Nothing
+    } else {
+        Contents::Functions
     }
 }
 

@@ -1,6 +1,7 @@
 //! Tests of a primary that restarted without data: its FAIL announcements and refused commands.
 
 use super::*;
+use crate::cluster::frame::Contents;
 use crate::cluster::redirect::{ClientRouting, KeyPresence, Refusal, RoutingFlags, decide};
 
 const MINE: &str = "\
@@ -109,4 +110,76 @@ fn an_empty_primary_votes_for_its_replica_and_becomes_its_replica() {
         !fixture.sent_to('b').iter().any(|frame| frame.body == Body::AuthAck),
         "it has its data"
     );
+}
+
+/// Node a, which has loaded a dataset without keys.
+fn loaded(nodes: &str, settings: Settings, contents: Contents) -> Fixture {
+    let mut fixture = Fixture::with(nodes, settings);
+    fixture.step(Input::Contents(contents));
+    fixture.step(Input::Loaded { slots: SlotSet::empty() });
+    fixture
+}
+
+/// Delivers a frame from a peer that is down, and reports these contents.
+fn receive_with(fixture: &mut Fixture, peer: char, contents: Contents, body: Body) {
+    let message_flags = contents.to_flags();
+    fixture.receive(Header { message_flags, cluster_ok: false, ..fixture.header_of(peer) }, body);
+}
+
+fn report(fixture: &mut Fixture, peer: char, contents: Contents) {
+    receive_with(fixture, peer, contents, heartbeat(HeartbeatKind::Ping, vec![]));
+}
+
+#[test]
+fn an_empty_primary_stops_waiting_once_its_replica_reports_that_it_has_no_more() {
+    use Contents::{Functions, Keys, Nothing, Unreported};
+    for (own, replica, other, replicas_to_ack, must_wait) in [
+        (Nothing, Nothing, Keys, 0, false),
+        (Functions, Functions, Keys, 0, false),
+        (Nothing, Functions, Keys, 0, true),
+        (Nothing, Keys, Keys, 0, true),
+        (Nothing, Unreported, Keys, 0, true),
+        (Nothing, Nothing, Unreported, 0, true),
+        (Nothing, Nothing, Keys, 1, true),
+    ] {
+        let mut fixture = loaded(MINE, Settings { replicas_to_ack, ..Settings::default() }, own);
+        report(&mut fixture, 'c', other);
+        fixture.advance_clock(Millis(100), "");
+        report(&mut fixture, 'b', replica);
+        fixture.actions.clear();
+        fixture.advance_clock(Millis(100), "");
+        assert_eq!(fixture.machine.wait.is_requested(), must_wait, "{own:?} {replica:?} {other:?}");
+        let ends_report = |it: &Frame| Contents::from_flags(it.header.message_flags) == Keys;
+        assert!(must_wait || fixture.sent_to('c').iter().any(ends_report));
+    }
+}
+
+#[test]
+fn an_empty_primary_is_no_longer_marked_as_failing_once_it_stops_waiting() {
+    let mut fixture = Fixture::new();
+    receive_with(&mut fixture, 'b', Contents::Nothing, Body::Fail(id('b')));
+    report(&mut fixture, 'b', Contents::Nothing);
+    assert!(fixture.has('b', NodeFlags::FAIL));
+    report(&mut fixture, 'b', Contents::Keys);
+    assert!(!fixture.has('b', NodeFlags::FAIL));
+}
+
+#[test]
+fn a_replica_replaces_its_empty_primary_unless_the_whole_shard_is_empty() {
+    use Contents::{Keys, Nothing, Unreported};
+    let nodes = NODES.replace("master - 0 0 1 connected 0-99", "slave {b} 0 0 2 connected");
+    for (own, sibling, primary, must_campaign) in [
+        (Nothing, Nothing, Nothing, false),
+        (Keys, Nothing, Nothing, true),
+        (Nothing, Keys, Nothing, true),
+        (Nothing, Nothing, Unreported, true),
+    ] {
+        let mut fixture = loaded(&nodes, Settings::default(), own);
+        fixture.step(Input::Replication { offset: 10, data_age: Millis::ZERO });
+        report(&mut fixture, 'e', sibling);
+        receive_with(&mut fixture, 'b', primary, Body::Fail(id('b')));
+        fixture.advance_clock(Millis(600), "");
+        let campaigns = fixture.sent_to('c').iter().any(|it| it.body == Body::AuthRequest);
+        assert_eq!(campaigns, must_campaign, "{own:?} {sibling:?} {primary:?}");
+    }
 }

@@ -1,6 +1,7 @@
 //! The simulated driver: it performs the nodes' actions and reports replication progress to them.
 
 use protocols::base::{Millis, NodeId};
+use protocols::cluster::frame::Contents;
 use protocols::cluster::migration::Order;
 use protocols::cluster::{Action, Input, OldData};
 
@@ -112,6 +113,21 @@ impl World {
         sim.matched_at =
             if is_linked { Some(self.now) } else { sim.matched_at.filter(|_| !is_loading) };
         sim.matched_at.map_or(Millis::MAX, |at| self.now.since(at))
+    }
+
+    /// Reports a change of what the dataset contains. Runs without a log report nothing, as release
+    /// 0.4.0 does.
+    pub(super) fn report_contents(&mut self, node: usize) {
+        if self.keeps_data == 0 {
+            return;
+        }
+        let store = self.stored(node);
+        let is_receiving = store.is_loading() || store.link.iter().any(|link| link.is_up());
+        let is_empty = !is_receiving && store.data.keys.is_empty();
+        let contents = if is_empty { Contents::Nothing } else { Contents::Keys };
+        if std::mem::replace(&mut self.nodes[node].contents, contents) != contents {
+            self.step(node, Input::Contents(contents));
+        }
     }
 
     /// Reports replication progress. In runs without a log, a primary's offset grows with each

@@ -21,6 +21,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use protocols::base::{Millis, NodeId, Rng, Slot, SlotSet};
+use protocols::cluster::frame::Contents;
 use protocols::cluster::key_transfers::KeyTransfers;
 use protocols::cluster::migration::PausedSlots;
 use protocols::cluster::nodes_conf;
@@ -88,6 +89,8 @@ pub struct SimNode {
     primary_seen: Millis,
     /// When its log last matched its shard's.
     matched_at: Option<Millis>,
+    /// What its machine knows of its dataset.
+    contents: Contents,
     store: Option<Store>,
     for_member: VecDeque<shard::Input>,
     /// Its state of key-by-key migrations, and the session of its store to which that belongs.
@@ -234,6 +237,7 @@ impl World {
             loads_for: Millis::ZERO,
             primary_seen: START,
             matched_at: None,
+            contents: Contents::Unreported,
             store: None,
             for_member: VecDeque::new(),
             key_transfers: Default::default(),
@@ -385,6 +389,7 @@ impl World {
         sim.incarnation += 1;
         sim.machine = Some(machine);
         sim.following = None;
+        sim.contents = Contents::Unreported;
         sim.paused_slots = PausedSlots::default();
         sim.saved = 0;
         sim.paused_until = Millis::ZERO;
@@ -447,6 +452,11 @@ impl World {
     }
 
     fn step(&mut self, node: usize, input: Input) {
+        if matches!(input, Input::Tick | Input::Loaded { .. } | Input::Received { .. })
+            && self.is_up(node)
+        {
+            self.report_contents(node);
+        }
         let now = self.local_now(node);
         let span = self.span(node);
         let Some(machine) = &mut self.nodes[node].machine else { return };
