@@ -93,3 +93,15 @@ fn node_keeps_running_while_nodes_conf_is_unwritable() {
     node.restart();
     assert_eq!(node.client().run("CLUSTER MYID").text(), id);
 }
+
+#[test]
+fn failed_handshake_is_logged_with_the_address() {
+    let directives = ["--cluster-enabled", "yes", "--cluster-node-timeout", "1000"];
+    let node = support::TestServer::start(&directives);
+    let port = support::free_port();
+    node.client().check(&format!("CLUSTER MEET 127.0.0.1 {port} {port} => +OK"));
+    let address = format!("127.0.0.1:{port}");
+    eventually("the node logs the failure", || {
+        node.log().lines().any(|it| it.contains("handshake timed out") && it.contains(&address))
+    });
+}

@@ -1,6 +1,6 @@
 //! Periodic work on the bus: connections, pings, PFAIL detection and handshake timeouts.
 
-use tracing::{debug, info, warn};
+use tracing::{info, warn};
 
 use super::{Bus, KEY};
 use crate::base::{Millis, NodeId};
@@ -40,7 +40,12 @@ impl Bus {
             return;
         }
         if node.is_handshake() && now.since(node.created) > timeout {
-            debug!(node = %id, "handshake timed out");
+            let addr = format!("{}:{}", node.gossip.address.ip, node.gossip.address.bus_port);
+            let reason = match node.gossip.outbound {
+                Some(_) => "the peer has not answered",
+                None => "no link to its cluster bus port could be opened",
+            };
+            warn!(%addr, reason, "cluster handshake timed out");
             self.remove_node(cx, id);
             return;
         }
