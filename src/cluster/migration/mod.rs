@@ -77,7 +77,12 @@ pub(super) fn review(parts: &mut Parts<'_>) {
 /// An import must fail before the log is paused. The replicas may already have its grant, and the
 /// successor would claim the slots unless it also gets the failure.
 pub(super) fn yield_to_manual_failover(cx: &mut Context, jobs: &mut Jobs, log: &mut ByLog) -> bool {
-    if jobs.given().next().is_some() {
+    if let Some(job) = jobs.given().next() {
+        tracing::warn!(
+            target_node = %job.target,
+            "ignoring a manual failover until a migration's target has claimed the granted slots: \
+             request it again"
+        );
         return false;
     }
     for id in jobs.ids(|job| job.stage == Stage::Paused) {
