@@ -165,6 +165,8 @@ pub struct Replica {
     pub is_legacy: bool,
     /// The replica understands redpoll's extensions.
     pub is_redpoll: bool,
+    /// The replica has connected with TLS.
+    pub is_tls: bool,
     /// The replica's ID in the cluster, if it has announced it.
     pub node: Option<NodeId>,
     /// The highest offset that the replica has acknowledged as applied.
@@ -209,6 +211,7 @@ impl Replica {
             rdb_only: false,
             is_legacy: false,
             is_redpoll: true,
+            is_tls: false,
             node: None,
             acknowledged: 0,
             on_disk: 0,

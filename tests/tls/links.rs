@@ -83,6 +83,25 @@ fn standalone_replica_moves_to_tls_with_a_partial_resync() {
 }
 
 #[test]
+fn failover_to_a_replica_with_another_tls_replication_is_aborted() {
+    for replica_has_tls in [true, false] {
+        let (primary, primary_tls) = start_with_both_ports(&AT_ONCE);
+        let (replica, _) = start_with_both_ports(&[]);
+        let (with_tls, port) =
+            if replica_has_tls { (&replica, primary_tls) } else { (&primary, primary.port()) };
+        expect_ok(with_tls.port(), "CONFIG SET tls-replication yes");
+        expect_ok(replica.port(), &format!("REPLICAOF 127.0.0.1 {port}"));
+        expect_streaming(primary.port(), replica.port());
+        expect_ok(primary.port(), "FAILOVER");
+        eventually("the failover is aborted", || {
+            info(primary.port(), "master_failover_state") == "no-failover"
+                && primary.log().contains("tls-replication differs")
+        });
+        expect_streaming(primary.port(), replica.port());
+    }
+}
+
+#[test]
 fn cluster_replica_follows_tls_replication_with_a_partial_resync() {
     let directives = [&AT_ONCE[..], &["--cluster-enabled", "yes"]].concat();
     let (primary, primary_tls) = start_with_both_ports(&directives);

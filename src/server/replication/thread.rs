@@ -228,6 +228,7 @@ impl ReplicationLoop {
             Next::Promote(host, port) => {
                 tracing::info!(host, port, "FAILOVER: asking the target to become primary");
                 self.failover = None;
+                self.link.may_use_wrong_transport = self.has_other_transport(&host, port);
                 change(&self.server, |end| Input::FailOverTo { host, port, end });
                 return;
             }
@@ -243,6 +244,14 @@ impl ReplicationLoop {
         if counts_replicas || !self.server.replication.lock().disconnected.is_empty() {
             self.ticks.request(EACH_SECOND);
         }
+    }
+
+    /// Whether the replica at this address has connected with TLS although this node has
+    /// `tls-replication no`, or the reverse. It has then announced a port of that kind.
+    fn has_other_transport(&self, host: &str, port: u16) -> bool {
+        let is_tls = self.server.settings.load().tls_replication;
+        let role = self.server.replication.lock();
+        role.replicas.values().any(|it| it.ip == host && it.port == port && it.is_tls != is_tls)
     }
 
     /// Decides the next step of a manual failover, if one is in progress.
