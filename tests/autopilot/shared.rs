@@ -244,3 +244,16 @@ fn local_deletion_survives_a_restart_and_an_unrelated_change() {
     );
     fleet.nodes[1].client().check("AUTH ann p => +OK");
 }
+
+#[test]
+#[ignore = "slow"]
+fn file_follows_a_change_of_dir() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let fleet = formed("--enable-protected-configs yes");
+    fleet.client().check("ACL DELUSER eve => 1");
+    fleet.nodes[0].client().check(&format!("CONFIG SET dir {} => +OK", directory.path().display()));
+    let path = directory.path().join("nodes.conf.shared");
+    eventually("the file is saved in the new directory", || {
+        std::fs::read_to_string(&path).is_ok_and(|text| text.contains("eve"))
+    });
+}

@@ -52,6 +52,14 @@ pub(super) fn track_deletions(node: &mut ControlLoop, change: impl FnOnce(&mut C
     }
 }
 
+/// Has the file saved in the new `dir`, where the next start looks for it.
+pub(super) fn change_directory(node: &ControlLoop, settings: &Settings) {
+    let server = &node.server;
+    node.shared.change_directory(settings);
+    let deletions = server.autopilot.overlay.load().local_deletions(&server.acl.users());
+    node.shared.save_local_deletions(server, deletions);
+}
+
 pub(super) fn apply(node: &mut ControlLoop, (document, _done): Update) {
     let server = Arc::clone(&node.server);
     let mut overlay = Overlay::clone(&server.autopilot.overlay.load());

@@ -61,7 +61,7 @@ impl Sharer {
         loop {
             let deletions = self.store.local_deletions.next().await;
             if let Err(error) = self.store.update(|record| record.deleted_here = deletions).await {
-                tracing::warn!(%error, "a restart will undo the local deletion of a shared user");
+                tracing::warn!(%error, "a restart may undo changes of shared users or settings");
             }
         }
     }

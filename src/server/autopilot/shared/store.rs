@@ -3,9 +3,9 @@
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::{fs, io};
 
 use serde::{Deserialize, Serialize};
@@ -49,7 +49,9 @@ impl<T> Queue<T> {
 }
 
 pub(in crate::server) struct Store {
-    path: PathBuf,
+    path: parking_lot::Mutex<PathBuf>,
+    /// `dir` has changed, and the file has not been saved there yet.
+    has_moved: AtomicBool,
     /// The file's contents. An update holds the lock until the new document is in force.
     pub(super) record: Mutex<Record>,
     pub(super) requests: Queue<(SharedRequest, ReplyHandle)>,
@@ -72,13 +74,21 @@ impl Store {
             _ => File::First(Record::default()),
         };
         let store = Store {
-            path: std::path::absolute(&path).map_err(unreadable)?,
+            path: parking_lot::Mutex::new(std::path::absolute(&path).map_err(unreadable)?),
+            has_moved: AtomicBool::new(false),
             record: Mutex::new(record.clone()),
             requests: Queue::new(),
             updates: Queue::new(),
             local_deletions: Queue::new(),
         };
         Ok((store, record))
+    }
+
+    /// Follows a change of `dir`. The next update saves the file there, even if it changes nothing.
+    pub fn change_directory(&self, settings: &Settings) {
+        let directory = Path::new(OsStr::from_bytes(&settings.dir));
+        *self.path.lock() = directory.join(Store::path_for(settings));
+        self.has_moved.store(true, Ordering::Release);
     }
 
     /// Has the autopilot's thread save the shared users that were deleted on this node's own port.
@@ -102,10 +112,13 @@ impl Store {
         let mut record = self.record.lock().await;
         let mut next = record.clone();
         let result = change(&mut next);
-        if next != *record {
+        let has_moved = self.has_moved.swap(false, Ordering::AcqRel);
+        if next != *record || (has_moved && next != Record::default()) {
+            let path = self.path.lock().clone();
             let text = serde_json::to_string_pretty(&File::First(next.clone()))? + "\n";
-            replace(&self.path, text.as_bytes(), New::Private, true).map_err(|error| {
-                io::Error::other(format!("could not save {}: {error}", self.path.display()))
+            replace(&path, text.as_bytes(), New::Private, true).map_err(|error| {
+                self.has_moved.fetch_or(has_moved, Ordering::AcqRel);
+                io::Error::other(format!("could not save {}: {error}", path.display()))
             })?;
         }
         if std::mem::replace(&mut *record, next).document != record.document {
