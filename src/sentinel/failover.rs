@@ -453,13 +453,13 @@ impl Group {
         if !cx.links.get(link).has_room() {
             return false;
         }
-        cx.ask(link, ReplyKind::Other, &[&name_of("MULTI")]);
+        cx.ask(link, ReplyKind::Reconfiguration, &[&name_of("MULTI")]);
         let follow = name_of("SLAVEOF");
         let config = name_of("CONFIG");
-        cx.ask(link, ReplyKind::Other, &[&follow, host.as_bytes(), port.as_bytes()]);
-        cx.ask(link, ReplyKind::Other, &[&config, b"REWRITE"]);
-        cx.ask(link, ReplyKind::Other, &[&client, kill, b"TYPE", b"normal"]);
-        cx.ask(link, ReplyKind::Other, &[&client, kill, b"TYPE", b"pubsub"]);
+        cx.ask(link, ReplyKind::Reconfiguration, &[&follow, host.as_bytes(), port.as_bytes()]);
+        cx.ask(link, ReplyKind::Reconfiguration, &[&config, b"REWRITE"]);
+        cx.ask(link, ReplyKind::Reconfiguration, &[&client, kill, b"TYPE", b"normal"]);
+        cx.ask(link, ReplyKind::Reconfiguration, &[&client, kill, b"TYPE", b"pubsub"]);
         cx.ask(link, ReplyKind::Other, &[&name_of("EXEC")]);
         cx.ask(link, ReplyKind::Info, &[&name_of("INFO")]);
         true

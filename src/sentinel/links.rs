@@ -35,6 +35,8 @@ pub(super) enum ReplyKind {
     MemberStatus,
     /// `INFO sentinel`: whether another sentinel requires shard votes for a promotion.
     Capabilities,
+    /// A command in the transaction that changes a server's role. Only an error matters.
+    Reconfiguration,
     /// The reply is ignored.
     Other,
 }

@@ -353,6 +353,14 @@ impl Machine {
                 }
             }
             ReplyKind::MemberStatus => group.on_member_reply(&mut self.cx, id, reply),
+            ReplyKind::Reconfiguration => {
+                if let Some(error) = reply.error() {
+                    let address = &group.get(id).address;
+                    let error = String::from_utf8_lossy(error);
+                    let text = format!("{}:{} #{error}", address.host, address.port);
+                    self.cx.event(Level::Notice, "-reconf-error", text);
+                }
+            }
             ReplyKind::Identity | ReplyKind::Capabilities | ReplyKind::Other => {}
         }
     }

@@ -65,6 +65,8 @@ fn refused_repair_is_repeated_at_most_once_per_second() {
         eventually("the sentinel repeats the repair", || attempts() >= 5);
         let (attempts, elapsed) = (attempts(), started.elapsed());
         assert!(attempts <= elapsed.as_secs() + 1, "{attempts} attempts in {elapsed:?}");
+        let refusal = format!("-reconf-error 127.0.0.1:{} #NOPERM", replica.port());
+        assert!(sentinel.log().contains(&refusal), "{}", sentinel.log());
 
         expect_ok(&replica, "ACL SETUSER default +slaveof");
         eventually("the replica points to the primary", || {
