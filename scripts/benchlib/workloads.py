@@ -306,7 +306,7 @@ EXCLUDED = {
     "only servers send it, to each other or to their AOF": """
         CLUSTER SYNCSLOTS, PEER, PEER AS, PEER LOGIN, PEER NEXT, PEER RESUME, PEER STATE,
         PEER ACKS, PEER COUNTERS, PEER FUNCTIONS, PEER IF, PEER SCRIPT, PEER SHARED, PEER STATUS,
-        PEER REVOKE, PEER TRUNK, PSYNC, REPLCONF, RESTORE-ASKING, SYNC, XIDMPRECORD""",
+        PEER REVOKE, PEER TRUNK, PSYNC, REPLCONF, RESTORE-ASKING, SYNC, TRIMSLOTS, XIDMPRECORD""",
     "it writes or reads a file; other suites measure snapshots": """
         ACL LOAD, ACL SAVE, BGREWRITEAOF, BGSAVE, CLUSTER SAVECONFIG, CONFIG REWRITE, SAVE""",
     "an operator or a deployment changes the server with it, rarely": """

@@ -165,6 +165,31 @@ mod tests {
         local.check(&format!("STRLEN s => :{}", 6 << 20));
     }
 
+    /// The keys `b`, `c` and `a` are in the slots 3300, 7365 and 15495.
+    #[test]
+    fn trimslots_deletes_the_keys_of_its_ranges() {
+        let mut local = Local::default();
+        local.check("MSET a 1 b 1 {b}2 1 c 1 => +OK");
+        local.check("TRIMSLOTS RANGES 1 0 9999 => -ERR This instance has cluster support disabled");
+        let server = Arc::clone(&local.server);
+        let trim = |ranges: &str| {
+            let command: Vec<&str> = ["TRIMSLOTS"].into_iter().chain(ranges.split(' ')).collect();
+            Replay::new(0, Arc::clone(&server)).run(&encode_command(&command))
+        };
+        for malformed in [
+            "SLOTS 1 0 16383",
+            "RANGES 0 0 16383",
+            "RANGES 2 0 16383",
+            "RANGES 1 0 16384",
+            "RANGES 2 0 16383 2 1",
+        ] {
+            assert!(matches!(trim(malformed), Err(ReplayError::Foreign(_))), "{malformed}");
+        }
+        local.check("DBSIZE => :4");
+        trim("RANGES 2 7366 15495 3300 7364").expect("it runs");
+        local.check("KEYS * => [\"c\"]");
+    }
+
     #[test]
     fn commands_are_known_by_their_full_names() {
         assert!(Replay::has_command(b"set", Some(b"key")));

@@ -2,8 +2,8 @@
 //! query many slots in a row.
 
 use super::{enabled, too_many};
-use crate::base::Slot;
 use crate::base::number::parse_i64;
+use crate::base::{Slot, SlotSet};
 use crate::commands::{Args, Command, Ctx, Reply};
 use crate::keyspace::Place;
 use crate::spec::{
@@ -115,10 +115,66 @@ fn cluster_flushslot(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> 
         None | Some(b"ASYNC" | b"SYNC") => {}
         Some(_) => return Err(CmdError::Syntax),
     }
+    delete_keys(cx, args.plan(), slot)?;
+    Ok(Reply::Ok)
+}
+
+pub const TRIMSLOTS: Command = Command::new(
+    CommandSpec {
+        name: "trimslots",
+        summary: "An internal command that deletes the keys of slots that have migrated",
+        since: "8.4.0",
+        complexity: "O(N) where N is the number of keys in the slots",
+        group: Group::Server,
+        arity: Arity::AtLeast(5),
+        flags: Flags::WRITE,
+        categories: Some(Categories::KEYSPACE.union(Categories::DANGEROUS)),
+        args: &[Arg::block(
+            "ranges",
+            &[
+                Arg::int("numranges"),
+                Arg::block("slots", &[Arg::int("startslot"), Arg::int("endslot")]).multiple(),
+            ],
+        )
+        .token("RANGES")],
+        plan: Plan::Exclusive,
+        gateway: Some(Route::Refused),
+        databases: DatabaseUse::All,
+        ..CommandSpec::BASE
+    },
+    trimslots,
+);
+
+/// Redis propagates this command after a slot migration. A standalone server runs it too, because
+/// it may load a cluster node's AOF. Every malformed form is a syntax error, which stops that load.
+fn trimslots(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
+    if !cx.client.is_trusted() {
+        enabled(cx)?;
+        return Err(CmdError::text("ERR TRIMSLOTS is accepted only from the primary or the AOF"));
+    }
+    if !args.take_word("RANGES") {
+        return Err(CmdError::Syntax);
+    }
+    let count = parse_i64(args.bytes()?).ok_or(CmdError::Syntax)?;
+    let mut ranges = Vec::new();
+    for _ in 0..count {
+        match [args.bytes()?, args.bytes()?].map(|arg| parse_i64(arg).and_then(slot)) {
+            [Some(first), Some(last)] if first <= last => ranges.push((first, last)),
+            _ => return Err(CmdError::Syntax),
+        }
+    }
+    args.finish()?;
+    let slots = SlotSet::from_ranges(ranges);
+    for slot in slots.iter() {
+        delete_keys(cx, args.plan(), slot)?;
+    }
+    Ok(Reply::Ok)
+}
+
+/// Deletes the keys of a slot in the selected database, and propagates a DEL for each.
+fn delete_keys(cx: &mut Ctx<'_>, plan: Plan, slot: Slot) -> CmdResult<()> {
     let mut names: Vec<Box<[u8]>> = Vec::new();
-    cx.db
-        .all_slots(args.plan())?
-        .each_in_slot(slot, usize::MAX, |entry| names.push(entry.key().into()));
+    cx.db.all_slots(plan)?.each_in_slot(slot, usize::MAX, |entry| names.push(entry.key().into()));
     for name in names {
         let key = cx.db.key(&name);
         if cx.db.remove(&key) {
@@ -126,7 +182,7 @@ fn cluster_flushslot(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> 
             cx.propagate(&[b"DEL", &name]);
         }
     }
-    Ok(Reply::Ok)
+    Ok(())
 }
 
 pub const CLUSTER_KEYSLOT: Command = Command::new(

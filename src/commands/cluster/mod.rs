@@ -64,6 +64,7 @@ pub const COMMANDS: &[&Command] = &[
     &slot_stats::CLUSTER_SLOT_STATS,
     &session::READONLY,
     &session::READWRITE,
+    &keys::TRIMSLOTS,
 ];
 
 const HELP: &[&str] = &[
