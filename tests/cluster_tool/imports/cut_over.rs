@@ -148,7 +148,7 @@ fn without_a_cut_over_a_busy_source_gets_a_warning_and_no_ok() {
 #[test]
 #[ignore = "slow"]
 fn the_source_accepts_writes_again_after_a_failure_or_a_kill_during_the_pause() {
-    for is_killed in [false, true] {
+    for (is_killed, may_unpause) in [(false, true), (false, false), (true, true)] {
         let (source, cluster) = setup(&["SET b 1"]);
         // The import waits for this replica while the source is paused.
         let replica = super::add_replica(&cluster.nodes[0]);
@@ -161,8 +161,16 @@ fn the_source_accepts_writes_again_after_a_failure_or_a_kill_during_the_pause() 
         if is_killed {
             drop(import);
         } else {
+            if !may_unpause {
+                run_all(&source, &["ACL SETUSER default -client|unpause"]);
+            }
             run_all(&cluster.nodes[0], &["ACL SETUSER default -info"]);
-            assert!(import.ends_with(1).contains("the source accepts writes again"));
+            let output = import.ends_with(1);
+            assert!(output.contains("the source accepts writes again"), "{output}");
+            assert_eq!(output.contains("when its pause expires"), !may_unpause, "{output}");
+            if !may_unpause {
+                continue;
+            }
         }
         run_all(&source, &["SET b 2"]);
     }

@@ -119,9 +119,11 @@ impl Fence {
         }
     }
 
-    /// Removes the fence after a failure. Returns the nodes that remain fenced.
-    pub(super) fn release(&self, source: &mut Endpoint) -> Vec<Address> {
+    /// Removes the fence after a failure. Returns the nodes that remain fenced, and whether a node
+    /// stays paused for the rest of its [`LEASE`].
+    pub(super) fn release(&self, source: &mut Endpoint) -> (Vec<Address>, bool) {
         let mut fenced = Vec::new();
+        let mut is_paused = false;
         for (node, writes) in self.nodes.iter().filter(|(_, writes)| **writes != Writes::Accepted) {
             let links = source.router.links();
             // Restore the setting before unpausing, so that the paused writes succeed.
@@ -131,8 +133,9 @@ impl Fence {
             let is_unpaused = links.query(node, &["CLIENT", "UNPAUSE"]).is_ok();
             let is_open = is_restored.unwrap_or(is_unpaused || !self.is_final);
             fenced.extend((!is_open).then(|| node.clone()));
+            is_paused |= is_open && !is_unpaused;
         }
-        fenced
+        (fenced, is_paused)
     }
 }
 

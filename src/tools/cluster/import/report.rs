@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::copier::{listed, quoted};
 use super::driver::ImportDriver;
-use super::fence::{FINAL_PAUSE, Fence, Writes};
+use super::fence::{FINAL_PAUSE, Fence, LEASE, Writes};
 use super::finish::Ending;
 use super::merge_state::Origin;
 use crate::engine::unix_millis;
@@ -234,9 +234,14 @@ fn release_fence(driver: &mut ImportDriver<'_>) -> String {
         let text = "; the cut-over was not made, and the source still accepts writes";
         return if driver.wants_cut_over { text.to_owned() } else { String::new() };
     };
-    let fenced = fence.release(&mut driver.copier.source);
+    let (fenced, is_paused) = fence.release(&mut driver.copier.source);
     let fenced: Vec<String> = fenced.iter().map(ToString::to_string).collect();
     match fenced.is_empty() {
+        true if is_paused => format!(
+            "; the cut-over was not made, and the source accepts writes again when its pause \
+             expires, within {} s: CLIENT UNPAUSE has failed",
+            LEASE.as_secs()
+        ),
         true => "; the cut-over was not made, and the source accepts writes again".to_owned(),
         false => format!("; run {} on {}", fence.undo_commands(), fenced.join(", ")),
     }
