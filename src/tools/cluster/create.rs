@@ -109,7 +109,8 @@ fn suitable_nodes(session: &Session, options: &Options) -> Result<Vec<Candidate>
         && plan(&candidates, options.replicas).is_ok_and(|plan| is_unfinished(&candidates, &plan));
     errors.extend(candidates.iter().filter_map(|node| {
         let is_fresh = node.others.is_empty() && node.me.slots.is_empty();
-        new_node::refusal(&node.me.address, !(is_fresh || is_resumed), node.keys)
+        let is_own = is_resumed && node.keys == 0;
+        new_node::refusal(&node.me.address, !(is_fresh || is_own), node.keys)
     }));
     let error = errors.into_iter().reduce(|all, next| all.after(with_causes(&next)));
     error.map_or(Ok(candidates), Err)
