@@ -141,6 +141,21 @@ fn estimate_warns_if_it_may_not_read_documents() {
     assert!(gain < 1.01 && warnings.contains("JSON.GET"), "{gain}: {warnings}");
 }
 
+#[test]
+fn estimate_samples_the_keys_of_every_hash_tag() {
+    let server = TestServer::start(&[]);
+    // Only the strings are eligible, and SCAN returns all keys of one tag first.
+    let fill = "for i = 1, 400 do redis.call('SADD', '{a}' .. i, 1) \
+        redis.call('SET', '{b}' .. i, string.rep('text', 100)) end";
+    assert!(!server.client().call(&["EVAL", fill, "0"]).is_error());
+    let address = server.address().to_string();
+    let (shown, _) = cluster_tool(&["estimate-compression", &address, "--keys", "100", "--json"]);
+    let estimate: serde_json::Value = serde_json::from_str(&shown).expect("JSON");
+    let [keys, eligible] =
+        ["keys", "eligible_keys"].map(|name| estimate[name].as_f64().expect("a number"));
+    assert!((0.2..0.8).contains(&(eligible / keys)), "{shown}");
+}
+
 fn restart_compresses(persistence: &[&str], before_stop: fn(&TestServer)) {
     for dataset in DATASETS {
         let mut server = dataset.source(persistence);

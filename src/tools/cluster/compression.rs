@@ -1,5 +1,7 @@
 //! `estimate-compression`: the gain of `value-compression`, from a sample of one node's keys.
 
+use std::collections::BTreeMap;
+
 use serde::Serialize;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -11,7 +13,9 @@ use crate::tools::client::{Address, Argv, Info, Link, ToolError, reply};
 use crate::types::Kind;
 use crate::types::json::JsonRef;
 
-/// The keys that one SCAN asks for, and that one pipeline reads.
+/// The names that one SCAN asks for.
+const SCAN_COUNT: &[u8] = b"1000";
+/// The keys that one pipeline reads.
 const PAGE: usize = 100;
 /// The sample ends at this many bytes of values, in all databases together.
 const BYTES_MAX: u64 = 64 << 20;
@@ -198,31 +202,43 @@ fn sample(link: &mut Link, count: u64) -> Result<Vec<Key>, ToolError> {
     Ok(keys)
 }
 
-/// Adds keys of the selected database until their number or their bytes reach a limit.
+/// Adds up to `count` keys of the selected database, until their bytes reach a limit.
 fn sample_database(
     link: &mut Link,
-    (mut keys_left, mut bytes_left): (u64, u64),
+    (count, mut bytes_left): (u64, u64),
     keys: &mut Vec<Key>,
 ) -> Result<(), ToolError> {
+    let names = sample_names(link, count)?;
+    let names: Vec<&[u8]> = names.values().map(Vec::as_slice).collect();
+    for part in names.chunks(PAGE) {
+        for key in read(link, part)? {
+            bytes_left = bytes_left.saturating_sub((key.name.len() + key.bytes_read) as u64);
+            keys.push(key);
+        }
+        if bytes_left == 0 {
+            break;
+        }
+    }
+    Ok(())
+}
+
+/// A uniform sample of the key names, in random order: the `count` names with the lowest hashes.
+/// It needs a complete SCAN, which returns the keys of one hash tag together.
+fn sample_names(link: &mut Link, count: u64) -> Result<BTreeMap<u64, Vec<u8>>, ToolError> {
+    let mut lowest = BTreeMap::new();
     let mut cursor = b"0".to_vec();
     loop {
-        let page = link.ask(&[b"SCAN", &cursor[..], b"COUNT", PAGE.to_string().as_bytes()])?;
+        let page = link.ask(&[b"SCAN", &cursor[..], b"COUNT", SCAN_COUNT])?;
         let Some([next, names]) = page.items() else { return Err(link.strange("SCAN")) };
-        let names: Vec<&[u8]> =
-            names.items().into_iter().flatten().filter_map(Value::text).collect();
-        for part in names.chunks(PAGE) {
-            for key in read(link, part)? {
-                keys_left = keys_left.saturating_sub(1);
-                bytes_left = bytes_left.saturating_sub((key.name.len() + key.bytes_read) as u64);
-                keys.push(key);
-            }
-            if keys_left == 0 || bytes_left == 0 {
-                return Ok(());
+        for name in names.items().into_iter().flatten().filter_map(Value::text) {
+            lowest.insert(xxh3_64(name), name.to_vec());
+            if lowest.len() as u64 > count {
+                lowest.pop_last();
             }
         }
         cursor = next.text().ok_or_else(|| link.strange("SCAN"))?.to_vec();
         if cursor == b"0" {
-            return Ok(());
+            return Ok(lowest);
         }
     }
 }
