@@ -25,6 +25,7 @@ mod hidden;
 pub mod keyspace;
 pub mod lock;
 pub mod lru;
+mod mean_ttl;
 mod occupancy;
 mod pacer;
 mod prepared;

@@ -47,7 +47,8 @@ pub(super) const HOT_KEYS: &[Field] = &[each(
 pub(super) const KEYSPACE: &[Field] = &[each(
     "db<n>",
     "The number of keys in a database, of those with a TTL (`expires`), and of hashes with \
-     expiring fields (`subexpiry`). `avg_ttl` is always 0.",
+     expiring fields (`subexpiry`). `avg_ttl` is the mean TTL in milliseconds, estimated from a \
+     sample of the keys that have one.",
     keyspace,
 )
 .with_subfields(&[("avg_ttl", Rule::Mean(&["expires"]))])];
@@ -153,7 +154,9 @@ fn keyspace(lines: &mut Lines, reading: &Reading<'_>) {
         let (keys, expires) = keyspace.visible_counts(db);
         if keys > 0 {
             let subexpiry = keyspace.visible_subexpiry(db);
-            let counts = format!("keys={keys},expires={expires},avg_ttl=0,subexpiry={subexpiry}");
+            let ttl = keyspace.mean_ttl(db, reading.now).0;
+            let counts =
+                format!("keys={keys},expires={expires},avg_ttl={ttl},subexpiry={subexpiry}");
             lines.put(&format!("db{db}"), counts);
         }
     }

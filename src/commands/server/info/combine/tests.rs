@@ -44,6 +44,12 @@ fn fields_combine_by_their_rules() {
             ["calls=1,usec=9,usec_per_call=9.00", "calls=2,usec=2,usec_per_call=1.00"],
             "calls=3,usec=11,usec_per_call=3.67",
         ),
+        (
+            "Keyspace",
+            "db0",
+            ["keys=9,expires=1,avg_ttl=500", "keys=3,expires=3,avg_ttl=100"],
+            "keys=12,expires=4,avg_ttl=200",
+        ),
     ];
     for (title, name, values, expected) in cases {
         let [first, second] = values.map(|value| format!("{name}:{value}"));

@@ -27,7 +27,7 @@ pub(super) fn write(out: &mut Exposition, reading: &Reading<'_>, is_replica: boo
         out.gauge("config_io_threads", "The setting io-threads.", settings.io_threads);
         let help = "The setting repl-backlog-size.";
         out.gauge("config_repl_backlog_size", help, settings.repl_backlog_size);
-        write_databases(out, server);
+        write_databases(out, server, reading.now);
     }
     write_refusals(out, reading);
     write_certificates(out, server);
@@ -69,7 +69,7 @@ fn write_refusals(out: &mut Exposition, reading: &Reading<'_>) {
     }
 }
 
-fn write_databases(out: &mut Exposition, server: &Server) {
+fn write_databases(out: &mut Exposition, server: &Server, now: Millis) {
     let keyspace = &server.keyspace;
     let counts = |db| if keyspace.is_allocated(db) { keyspace.visible_counts(db) } else { (0, 0) };
     let served = server.served_databases(&server.settings.load());
@@ -83,9 +83,11 @@ fn write_databases(out: &mut Exposition, server: &Server) {
     all.iter().for_each(|(db, (keys, _))| family.sample(&[("db", db)], *keys));
     let mut family = out.family("db_keys_expiring", Kind::Gauge, "Keys with a TTL in a database.");
     all.iter().for_each(|(db, (_, expiring))| family.sample(&[("db", db)], *expiring));
-    let mut family = out.family("db_avg_ttl_seconds", Kind::Gauge, "Not estimated: always 0.");
-    for (db, _) in all.iter().filter(|(_, (keys, _))| *keys > 0) {
-        family.sample(&[("db", db)], 0_u64);
+    let help = "The estimated mean TTL of the keys that have one.";
+    let mut family = out.family("db_avg_ttl_seconds", Kind::Gauge, help);
+    for db in keyspace.database_numbers().filter(|db| counts(*db).0 > 0) {
+        let name = format!("db{db}");
+        family.sample(&[("db", name.as_str())], keyspace.mean_ttl(db, now).0 as f64 / 1e3);
     }
 }
 
