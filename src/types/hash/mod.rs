@@ -172,12 +172,6 @@ impl Hash {
         self.get(field).is_some()
     }
 
-    /// Length of the field's value in bytes; 0 if there is no such field.
-    #[must_use]
-    pub fn value_len(&self, field: &[u8]) -> usize {
-        self.get(field).map_or(0, |value| value.len())
-    }
-
     /// Sets the field's value and clears its expiry. Returns true if the field is new.
     pub fn insert(&mut self, field: &[u8], value: &[u8], limits: &Limits) -> bool {
         self.put(field, value, false, limits)
