@@ -211,6 +211,18 @@ impl Stats {
         self.workers.iter().map(|worker| counter(worker).get()).fold(0, u64::wrapping_add)
     }
 
+    /// The bytes received from clients and from the primary.
+    #[must_use]
+    pub fn total_in_bytes(&self) -> u64 {
+        self.sum(|it| &it.net_in_bytes) + self.net_repl_in_bytes.load(Ordering::Relaxed)
+    }
+
+    /// The bytes sent to clients and replicas.
+    #[must_use]
+    pub fn total_out_bytes(&self) -> u64 {
+        self.sum(|it| &it.net_out_bytes) + self.net_repl_out_bytes.load(Ordering::Relaxed)
+    }
+
     /// Counts an error reply for the thread with this lane. The error's code is the first word of
     /// `text`, or `ERR` if the text has no valid code.
     pub fn count_error(&self, lane: usize, text: &str) {

@@ -19,18 +19,30 @@ pub(super) const FIELDS: &[Field] = &[
     gauge("instantaneous_ops_per_sec", "Recent commands per second.", |it| {
         it.server.stats.rates.lock().operations.per_second().into()
     }),
-    by_workers("total_net_input_bytes", "Bytes from clients.", |it| &it.net_in_bytes),
-    by_workers("total_net_output_bytes", "Bytes to clients.", |it| &it.net_out_bytes),
+    counted(
+        "total_net_input_bytes",
+        "Bytes from clients and from the primary.",
+        |it| it.server.stats.total_in_bytes().into(),
+        |server| server.stats.workers().iter().for_each(|it| it.net_in_bytes.reset()),
+    ),
+    counted(
+        "total_net_output_bytes",
+        "Bytes to clients and replicas.",
+        |it| it.server.stats.total_out_bytes().into(),
+        |server| server.stats.workers().iter().for_each(|it| it.net_out_bytes.reset()),
+    ),
     counter("total_net_repl_input_bytes", "Bytes from the primary.", |it| {
         &it.stats.net_repl_in_bytes
     }),
     counter("total_net_repl_output_bytes", "Bytes to replicas.", |it| &it.stats.net_repl_out_bytes),
-    gauge("instantaneous_input_kbps", "Recent KiB per second from clients.", |it| {
+    gauge("instantaneous_input_kbps", "Recent KiB per second of `total_net_input_bytes`.", |it| {
         kib(it.server.stats.rates.lock().net_in_bytes.per_second()).into()
     }),
-    gauge("instantaneous_output_kbps", "Recent KiB per second to clients.", |it| {
-        kib(it.server.stats.rates.lock().net_out_bytes.per_second()).into()
-    }),
+    gauge(
+        "instantaneous_output_kbps",
+        "Recent KiB per second of `total_net_output_bytes`.",
+        |it| kib(it.server.stats.rates.lock().net_out_bytes.per_second()).into(),
+    ),
     always("instantaneous_input_repl_kbps", "0.00"),
     always("instantaneous_output_repl_kbps", "0.00"),
     counter("rejected_connections", "Connections refused because of `maxclients`.", |it| {

@@ -132,3 +132,16 @@ fn enabled_aof_without_a_base_reports_a_scheduled_rewrite() {
     local.server.conditions.set(Condition::LOADING, true);
     assert!(!scheduled(&mut local), "it is read first");
 }
+
+#[test]
+fn network_totals_include_replication() {
+    let mut local = Local::default();
+    let stats = &local.server.stats;
+    stats.worker(1).net_in_bytes.add(1);
+    stats.worker(1).net_out_bytes.add(2);
+    stats.net_repl_in_bytes.store(10, Ordering::Relaxed);
+    stats.net_repl_out_bytes.store(20, Ordering::Relaxed);
+    let reply = reply(&mut local);
+    assert_eq!(field(&reply, "total_net_input_bytes"), "11");
+    assert_eq!(field(&reply, "total_net_output_bytes"), "22");
+}
