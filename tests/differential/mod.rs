@@ -13,6 +13,7 @@ mod data;
 mod encodings;
 mod gateway;
 mod info_fields;
+mod info_values;
 pub mod known;
 mod metadata;
 mod pair;

@@ -266,6 +266,7 @@ fn put(
     })?;
     let expiry = (ttl > 0).then(|| deadline(ttl, options.absolute, cx.now));
     if expiry.is_some_and(|at| at <= cx.now) && cx.db.expiry == Expiry::Delete {
+        cx.db.counters.expired += 1;
         if cx.db.remove(&key) {
             cx.changed(&key, Event::DEL);
             cx.propagate(&[b"DEL", key.bytes]);
@@ -281,6 +282,7 @@ fn put(
         compressor.note_loaded(text.len());
         cx.client.restores = !cx.client.is_trusted();
     }
+    cx.db.exists(&key); // an expired key is reported as expired, not replaced
     cx.db.put(&key, Prepared::new(entry, compressor));
     cx.changed(&key, Event::generic("restore"));
     let mut digits = itoa::Buffer::new();

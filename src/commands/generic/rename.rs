@@ -80,6 +80,7 @@ fn renamenx(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
 
 /// Moves a key's value and expiry to another name.
 fn rename_to(cx: &mut Ctx<'_>, from: &Key<'_>, to: &Key<'_>) {
+    cx.db.exists(to); // an expired key is reported as expired, not replaced
     let entry = cx.db.take(from).expect("the caller has seen the key");
     cx.db.put(to, entry);
     cx.changed_by(from, Event::generic("rename_from"), 0);

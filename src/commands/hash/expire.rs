@@ -186,6 +186,7 @@ fn set_expiry(cx: &mut Ctx<'_>, args: &mut Args<'_>, when: When) -> CmdResult<Re
         return Ok(Reply::Written);
     }
     if past {
+        cx.db.counters.expired_fields += done.len() as u64;
         cx.changed(&key, Event::hash("hdel"));
         cx.drop_empty_hash(&key);
         cx.propagate_removed(&key, &done);

@@ -134,7 +134,7 @@ pub const HGETEX: Command = Command::new(
 
 fn hgetex(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let key = args.key()?;
-    cx.db.get::<Hash>(&key)?;
+    cx.db.get_uncounted::<Hash>(&key)?;
     let read_lifetime = |args: &mut Args<'_>| -> CmdResult<Lifetime> {
         if args.take_word("PERSIST") {
             return Ok(Lifetime::Persist);
@@ -152,7 +152,8 @@ fn hgetex(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     if let Lifetime::Until(at) = lifetime
         && is_past(cx, at)
     {
-        take(cx, &key, &fields)?;
+        let removed = take(cx, &key, &fields)?;
+        cx.db.counters.expired_fields += removed as u64;
         return Ok(Reply::Written);
     }
     write_values(cx.db.view::<Hash>(&key)?, &fields, cx.out);
@@ -203,6 +204,7 @@ fn expire(cx: &mut Ctx<'_>, key: &Key<'_>, fields: &[&[u8]], at: Millis) -> CmdR
         }
     }
     if past {
+        cx.db.counters.expired_fields += fields.len() as u64;
         cx.changed(key, Event::hash("hdel"));
         cx.drop_empty_hash(key);
         cx.propagate_removed(key, fields);
@@ -282,7 +284,7 @@ fn hsetex(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let key = args.key()?;
     let (options, pairs) = Options::read(args, cx)?;
     let limits = cx.limits();
-    let hash = cx.db.get::<Hash>(&key)?;
+    let hash = cx.db.get_uncounted::<Hash>(&key)?;
     if options.key_exists.is_some_and(|wanted| hash.is_some() != wanted) {
         return Ok(Reply::Flag(false));
     }
@@ -358,7 +360,7 @@ pub const HGETDEL: Command = Command::new(
 
 fn hgetdel(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let key = args.key()?;
-    cx.db.get::<Hash>(&key)?;
+    cx.db.get_uncounted::<Hash>(&key)?;
     let fields = read_fields(args, BAD_NUMBER)?;
     cx.propagate_nothing();
     take(cx, &key, &fields)?;
@@ -366,11 +368,11 @@ fn hgetdel(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
 }
 
 /// Replies with the fields' values and deletes them one by one. A repeated field is nil the second
-/// time.
-fn take(cx: &mut Ctx<'_>, key: &Key<'_>, fields: &[&[u8]]) -> CmdResult<()> {
+/// time. Returns the number of deleted fields.
+fn take(cx: &mut Ctx<'_>, key: &Key<'_>, fields: &[&[u8]]) -> CmdResult<usize> {
     let Some(mut hash) = cx.db.get_mut::<Hash>(key)? else {
         write_values(None, fields, cx.out);
-        return Ok(());
+        return Ok(0);
     };
     let mut removed = Fields::new();
     cx.out.array(fields.len());
@@ -391,5 +393,5 @@ fn take(cx: &mut Ctx<'_>, key: &Key<'_>, fields: &[&[u8]]) -> CmdResult<()> {
         cx.drop_empty_hash(key);
         cx.propagate_removed(key, &removed);
     }
-    Ok(())
+    Ok(removed.len())
 }

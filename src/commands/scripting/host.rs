@@ -239,6 +239,7 @@ impl<'r, 'a> Run<'r, 'a> {
     fn find(&self, request: RawRequest<'_>) -> CmdResult<&'static Registered> {
         let command = self.cx.table.find_named_in(request).ok_or(refusal::UNKNOWN)?;
         if !command.spec.arity.accepts(request.len()) {
+            self.cx.stats.by_command[command.index].rejected.add(1);
             return Err(refusal::ARITY);
         }
         Ok(command)

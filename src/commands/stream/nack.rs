@@ -95,7 +95,7 @@ impl<'a> Options<'a> {
 fn xnack(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let key = args.key()?;
     let name = args.bytes()?;
-    if cx.db.get::<Stream>(&key)?.and_then(|stream| stream.group(name)).is_none() {
+    if cx.db.get_uncounted::<Stream>(&key)?.and_then(|stream| stream.group(name)).is_none() {
         return Err(group::missing(&key, name, ""));
     }
     let options = Options::read(args)?;

@@ -146,6 +146,7 @@ fn increment_by<N: Number>(
     let applied = new.minus(old).ok_or(N::TOO_FAR)?;
     match deadline.filter(|_| !(options.keeps_expiry && expires)) {
         Some(at) if at <= cx.now => {
+            cx.db.counters.expired += 1;
             if exists {
                 cx.db.remove(key);
                 cx.changed(key, Event::DEL);

@@ -141,7 +141,8 @@ fn set_with_options(
             Some(Condition::Value(expected)) => expected.validate(cx),
             _ => Ok(()),
         };
-        let old = cx.db.string(key)?;
+        // Only GET makes a missing key count as a miss.
+        let old = if get || cx.db.exists(key) { cx.db.string(key)? } else { None };
         if old.is_some() {
             validity?;
         }

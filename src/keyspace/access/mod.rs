@@ -319,6 +319,16 @@ impl LockedSlots<'_> {
         }
     }
 
+    /// Like [`LockedSlots::get`], but counts neither a hit nor a miss. It is for the write commands
+    /// whose reads Redis does not count.
+    ///
+    /// # Errors
+    /// If the key holds another kind.
+    pub fn get_uncounted<T: Collection>(&mut self, key: &Key<'_>) -> Result<Option<&T>, WrongType> {
+        let Some(spot) = self.needed(key, Use::Read) else { return Ok(None) };
+        self.used(key, spot, Use::Read).get::<T>().map(Some).ok_or(WrongType)
+    }
+
     /// Like [`LockedSlots::get`], without the expired fields that this node must not delete. A
     /// read-only command must use it for a hash.
     ///
