@@ -321,6 +321,11 @@ fn primary_at_start(server: &Server) -> Option<(String, u16)> {
     Some((primary.ip.clone(), primary.client_port(tls)))
 }
 
+/// The state of a standalone server that has no threads, sockets or files.
+pub(super) fn offline_server(settings: Settings) -> Server {
+    build(settings, None, Control::default(), None, false)
+}
+
 /// The shared state of a fresh node.
 fn build(
     settings: Settings,

@@ -29,6 +29,7 @@ mod workers;
 #[cfg(fuzzing)]
 pub use self::{http::exercise::exercise_http, net::tls::exercise::exercise_certificates};
 
+pub(crate) use aof::DryRun;
 pub use boot::{Mode, run};
 pub(crate) use files::data_file::{Durable, Replacement};
 pub use http::{ConsoleAccess, set_console_collector};

@@ -5,11 +5,13 @@ use std::io::{Cursor, Read, Seek, Write};
 use std::path::Path;
 
 use super::{Checker, Stop, head, system_text};
+use crate::base::number::parse_i64;
 use crate::base::{KeyHasher, Rng};
 use crate::engine::Replay;
 use crate::persist::aof::{Fault, Item, ScanError, Scanner, seal};
 use crate::persist::rdb::file::{LoadOptions, Outcome, Record, Sink, load};
 use crate::persist::rdb::{Fault as RdbFault, is_rdb};
+use crate::server::DryRun;
 use crate::types::Limits;
 
 /// The most unknown commands that are listed for a file.
@@ -61,13 +63,14 @@ impl Checker<'_> {
         };
         let limit = torn.map_or(size, |ending| ending.sealed);
         file.rewind()?;
+        self.dry_run.iter_mut().for_each(DryRun::begin_file);
         let (rest, offset) = match begins_with_rdb {
             true => self.rdb(name, &file).map(|outcome| (outcome.rest, outcome.bytes))?,
             false => (Vec::new(), 0),
         };
         let source = Cursor::new(rest).chain(&file).take(limit);
         let end = self.scan(name, Scanner::new(source, offset, limit))?;
-        self.report_unknown_commands(name, end.good)?;
+        self.report_refused_commands(name, end.good)?;
         if torn.is_some() {
             writeln!(self.out, "0x{limit:16x}: a write that was torn by a crash")?;
         }
@@ -121,10 +124,18 @@ impl Checker<'_> {
             }
             let Item::Command(bytes, args) = item else { continue };
             let arg = |index: usize| args.get(index).map(|range| &bytes[range.clone()]);
-            self.record_if_unknown(arg(0).unwrap_or_default(), arg(1), at);
+            let command = arg(0).unwrap_or_default();
+            match Replay::has_command(command, arg(1)) {
+                true => self.replay(command, bytes, at),
+                false => self.record_unknown(command, arg(1), at),
+            }
             last_read = at + args.last().map_or(0, |last| last.start) as u64;
             let name_at = at + args[0].start as u64;
             let token = item.name().unwrap_or_default().to_ascii_uppercase();
+            if token == b"SELECT" {
+                let db = arg(1).and_then(parse_i64).and_then(|db| u8::try_from(db).ok());
+                self.highest_db = self.highest_db.max(db.unwrap_or(0));
+            }
             let unexpected = match token.as_slice() {
                 b"MULTI" if was_open => Some("MULTI"),
                 b"EXEC" if !was_open => Some("EXEC"),
@@ -145,8 +156,8 @@ impl Checker<'_> {
         Ok(End { good: scanner.truncation_point(), is_time: false })
     }
 
-    fn record_if_unknown(&mut self, command: &[u8], subcommand: Option<&[u8]>, at: u64) {
-        if !Replay::has_command(command, subcommand) && self.unknown.len() < UNKNOWN_MAX {
+    fn record_unknown(&mut self, command: &[u8], subcommand: Option<&[u8]>, at: u64) {
+        if self.unknown.len() < UNKNOWN_MAX {
             let shown = |name: &[u8]| name[..name.len().min(64)].escape_ascii().to_string();
             let name = match subcommand.filter(|_| Replay::has_command(command, None)) {
                 Some(subcommand) => format!("{} {}", shown(command), shown(subcommand)),
@@ -156,13 +167,26 @@ impl Checker<'_> {
         }
     }
 
-    /// Prints the unknown commands in the file's valid prefix, which has `valid` bytes.
-    fn report_unknown_commands(&mut self, name: &Name<'_>, valid: u64) -> Result<(), Stop> {
+    /// Passes the encoded `command` at offset `at` to the dry run.
+    fn replay(&mut self, name: &[u8], command: &[u8], at: u64) {
+        if let Some(Err(error)) = self.dry_run.as_mut().map(|it| it.run(name, command)) {
+            self.refusal = Some((at, error));
+            self.dry_run = None;
+        }
+    }
+
+    /// Prints the unknown commands and the first refused one in the file's valid prefix, which has
+    /// `valid` bytes.
+    fn report_refused_commands(&mut self, name: &Name<'_>, valid: u64) -> Result<(), Stop> {
         for (command, at) in std::mem::take(&mut self.unknown) {
             if at < valid {
                 self.has_unknown = true;
                 writeln!(self.out, "0x{at:16x}: Unknown command {command} in AOF {}", name.shown)?;
             }
+        }
+        if let Some((at, error)) = self.refusal.take().filter(|(at, _)| *at < valid) {
+            self.has_refusal = true;
+            writeln!(self.out, "0x{at:16x}: Refused command in AOF {}: {error}", name.shown)?;
         }
         Ok(())
     }
@@ -254,11 +278,13 @@ impl Checker<'_> {
 #[derive(Default)]
 struct Tally {
     expires: u64,
+    highest_db: u8,
 }
 
 impl Sink for Tally {
     fn key(&mut self, record: Record) -> Result<(), RdbFault> {
         self.expires += u64::from(record.expiry.is_some());
+        self.highest_db = self.highest_db.max(record.db);
         Ok(())
     }
 
@@ -267,18 +293,21 @@ impl Sink for Tally {
     }
 }
 
-/// The number of databases assumed for an RDB. It is large because the check does not know the
-/// server's `databases` setting.
-const DATABASES: usize = 1 << 16;
-
 impl Checker<'_> {
     /// Reads the RDB at the beginning of a file.
     fn rdb(&mut self, name: &Name<'_>, file: &File) -> Result<Outcome, Stop> {
         writeln!(self.out, "[offset 0] Checking RDB file {}", name.shown)?;
         let limits = Limits::new(KeyHasher::seeded(&mut Rng::from_seed(0)));
-        let loading = LoadOptions { limits: &limits, databases: DATABASES, checksum: true };
+        let databases = DryRun::DATABASES as usize;
+        let loading = LoadOptions { limits: &limits, databases, checksum: true };
         let mut tally = Tally::default();
-        let outcome = load(file, loading, &mut tally);
+        let mut outcome = load(file, loading, &mut tally);
+        self.highest_db = self.highest_db.max(tally.highest_db);
+        if let (Ok(read), Some(dry_run)) = (&outcome, &mut self.dry_run) {
+            // A second handle leaves `file` at the commands that follow.
+            let loaded = dry_run.load_rdb(File::open(name.path)?, read.bytes);
+            outcome = loaded.and(outcome);
+        }
         let out = &mut self.out;
         match outcome {
             Ok(outcome) => {

@@ -3,7 +3,7 @@
 //!
 //! Given a manifest, it checks all files that the manifest names; otherwise it checks the one file.
 //! Only the last file can be truncated, because later files depend on all earlier writes.
-//! Unlike `redis-check-aof`, it also fails for commands that the server does not know.
+//! Unlike `redis-check-aof`, it also fails for commands and keys that a node would refuse.
 
 mod file;
 
@@ -17,8 +17,11 @@ use std::process::ExitCode;
 
 use self::file::{Name, Verdict};
 use crate::base::error::system_text;
+use crate::config::Settings;
+use crate::engine::ReplayError;
 use crate::persist::aof::Manifest;
 use crate::persist::rdb::is_rdb;
+use crate::server::DryRun;
 
 const USAGE: &str = "Usage: redpoll check-aof [--fix|--truncate-to-timestamp $timestamp] \
                      <file.manifest|file.aof>";
@@ -74,8 +77,18 @@ fn examine(args: &[OsString], input: &mut dyn BufRead, out: &mut dyn Write) -> R
     let first = first.map_err(|error| {
         Stop::Invalid(format!("Cannot open file {}: {}", path.display(), system_text(&error)))
     })?;
-    let mut checker =
-        Checker { mode, lines: 1, unknown: BTreeMap::new(), has_unknown: false, input, out };
+    let mut checker = Checker {
+        mode,
+        lines: 1,
+        unknown: BTreeMap::new(),
+        has_unknown: false,
+        dry_run: Some(DryRun::start()),
+        refusal: None,
+        has_refusal: false,
+        highest_db: 0,
+        input,
+        out,
+    };
     if !is_rdb(&first) && is_manifest(&first) {
         checker.parts(&path)
     } else {
@@ -122,6 +135,14 @@ struct Checker<'a> {
     unknown: BTreeMap<String, u64>,
     /// Whether any file has an unknown command.
     has_unknown: bool,
+    /// `None` once it has refused a command.
+    dry_run: Option<DryRun>,
+    /// The offset of the current file's command that the dry run has refused, and the reason.
+    refusal: Option<(u64, ReplayError)>,
+    /// Whether the valid prefix of any file has such a command.
+    has_refusal: bool,
+    /// The highest database that the files name.
+    highest_db: u8,
     input: &'a mut dyn BufRead,
     out: &'a mut dyn Write,
 }
@@ -134,7 +155,7 @@ impl Checker<'_> {
         let name = Name { path, shown: &shown, is_last: true };
         let verdict = self.file(&name)?;
         self.conclude("", &shown, verdict)?;
-        self.reject_unknown_commands()
+        self.conclude_commands()
     }
 
     /// Checks all files of a manifest.
@@ -169,17 +190,31 @@ impl Checker<'_> {
             let verdict = self.file(&name)?;
             self.conclude(if is_base { "BASE " } else { "INCR " }, &shown, verdict)?;
         }
-        self.reject_unknown_commands()?;
+        self.conclude_commands()?;
         writeln!(self.out, "All AOF files and manifest are valid")?;
         Ok(())
     }
 
-    fn reject_unknown_commands(&mut self) -> Result<(), Stop> {
+    /// Fails if a node would refuse a command, whatever its settings.
+    fn conclude_commands(&mut self) -> Result<(), Stop> {
+        let db = u32::from(self.highest_db);
+        if db >= Settings::default().databases {
+            let count = db + 1;
+            writeln!(
+                self.out,
+                "[warning] writes to database {db} need `databases {count}` or more"
+            )?;
+        }
         if self.has_unknown {
             let advice = "Rewrite the AOF at the source. If they remain, delete their keys first.";
             return Err(Stop::Invalid(format!(
                 "redpoll cannot load this AOF: it has unknown commands. {advice}"
             )));
+        }
+        if self.has_refusal {
+            let text = "redpoll cannot load this AOF: it refuses a command. Rewrite the AOF at the \
+                        source.";
+            return Err(Stop::Invalid(text.to_owned()));
         }
         Ok(())
     }

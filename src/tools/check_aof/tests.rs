@@ -1,6 +1,7 @@
 use std::fs;
 
 use super::*;
+use crate::resp::encode_command;
 
 const VALID: &[u8] = b"*2\r\n$6\r\nSELECT\r\n$1\r\n0\r\n#TS:100\r\n*1\r\n$5\r\nMULTI\r\n\
                        *2\r\n$4\r\nINCR\r\n$1\r\na\r\n*1\r\n$4\r\nEXEC\r\n\
@@ -129,4 +130,54 @@ fn all_files_of_a_manifest_are_checked_and_only_the_last_is_truncated() {
     assert_eq!(left[3].len(), VALID.len() - 21);
     let broken = run_tool(&[], "", &[("m", b"file a seq 1 type x\n")]);
     assert!(!broken.1 && broken.0.ends_with("Unknown AOF file type\n"), "{}", broken.0);
+}
+
+fn commands(lines: &str) -> Vec<u8> {
+    let encode = |line: &str| encode_command(&line.split_whitespace().collect::<Vec<_>>());
+    lines.split(';').flat_map(encode).collect()
+}
+
+#[test]
+fn command_that_a_node_refuses_fails_the_check_and_is_not_truncated() {
+    for (before, refused) in [
+        ("SET a 1", "SET k"),
+        ("SET a 1", "SET k v FUTURE"),
+        ("SET a 1", "RESTORE k 0 payload-of-a-later-version"),
+        ("SET a 1", "SELECT 256"),
+        ("HSET h f v", "HPEXPIREAT h 4102444800000 FUTURE FIELDS 1 f"),
+        ("MULTI; SET k v; EXPIRE k 100 FUTURE", "EXEC"),
+    ] {
+        let bytes = commands(&format!("{before}; {refused}; SET b 1"));
+        let (output, succeeds, left) = run_tool(&["--fix"], "y\n", &[("x.aof", &bytes)]);
+        let finding = format!("0x{:16x}: Refused command in AOF x.aof", commands(before).len());
+        assert!(!succeeds && output.contains(&finding), "{refused}: {output}");
+        assert_eq!(left[0], bytes);
+    }
+}
+
+#[test]
+fn commands_that_a_node_skips_pass_the_check() {
+    let bytes = commands("SET k text; INCR k; RENAME missing other; DEBUG SEGFAULT; FLUSHALL");
+    let (output, succeeds, _) = run_tool(&[], "", &[("x.aof", &bytes)]);
+    assert!(succeeds, "{output}");
+    let bytes = commands("SET a 1; MULTI; SET k");
+    let (output, succeeds, _) = run_tool(&["--fix"], "y\n", &[("x.aof", &bytes)]);
+    assert!(succeeds, "the repair removes the refused command: {output}");
+}
+
+#[test]
+fn database_beyond_the_default_gets_a_warning() {
+    for (db, warns) in [(15, false), (16, true), (255, true)] {
+        let bytes = commands(&format!("SELECT {db}; SET k v"));
+        let (output, succeeds, _) = run_tool(&[], "", &[("x.aof", &bytes)]);
+        let warning = format!("`databases {}`", db + 1);
+        assert!(succeeds && output.contains(&warning) == warns, "{output}");
+    }
+}
+
+#[test]
+fn base_with_a_repeated_key_fails_the_check() {
+    let base: &[u8] = b"REDIS0010\0\x01k\x01a\0\x01k\x01b\xff\0\0\0\0\0\0\0\0";
+    let (output, succeeds, _) = run_tool(&[], "", &[("x.aof", base)]);
+    assert!(!succeeds && output.contains("occurs twice"), "{output}");
 }
