@@ -60,9 +60,9 @@ const WORKLOADS: &[(&str, &str, &str)] = &[
 
 /// A primary and its replica, each with a client.
 struct Shard {
+    clients: [Client; 2],
     primary: TestServer,
     _replica: TestServer,
-    clients: [Client; 2],
 }
 
 impl Shard {
@@ -72,7 +72,7 @@ impl Shard {
         replicate_from(&replica, primary.port());
         wait_until_in_sync(&primary, &[&replica]);
         let clients = [primary.client(), replica.client()];
-        Shard { primary, _replica: replica, clients }
+        Shard { clients, primary, _replica: replica }
     }
 
     /// Resets the statistics and runs a workload.
@@ -162,6 +162,7 @@ fn totals_and_estimates_have_the_same_meaning_as_on_redis() {
         let mut shard = Shard::start(kind);
         shard.run(&format!("SET large {} EX 9000", "x".repeat(SIZE as usize)), "");
         let [primary, replica] = &mut shard.clients;
+        eventually("the write is sent", || number(primary, "total_net_repl_output_bytes:") > SIZE);
         assert_eq!(number(primary, "total_net_output_bytes:") / SIZE, 1, "{kind:?}");
         assert_eq!(number(replica, "total_net_input_bytes:") / SIZE, 1, "{kind:?}");
         eventually("the TTL is estimated", || {
