@@ -76,6 +76,7 @@ impl TakeoverWait {
             self.tick(cx, bus);
         } else {
             self.end(cx, bus);
+            self.report_contents(cx, bus);
         }
     }
 

@@ -19,7 +19,11 @@ fn replica() -> Fixture {
 }
 
 fn report(fixture: &mut Fixture, sender: char, replica: char) {
-    let header = Header { message_flags: MessageFlags::OUTDATED, ..fixture.header_of(sender) };
+    let header = Header {
+        message_flags: MessageFlags::OUTDATED,
+        cluster_ok: false,
+        ..fixture.header_of(sender)
+    };
     fixture.receive(header, Body::Fail(id(replica)));
 }
 
@@ -79,10 +83,10 @@ fn outdated_replica_is_notified_until_it_is_empty_or_its_shard_serves_again() {
 fn outdated_replica_gets_no_vote() {
     for is_outdated in [false, true] {
         let mut fixture = cache(NODES);
+        fixture.advance_clock(Millis(500), "cde");
         if is_outdated {
             report(&mut fixture, 'b', 'e');
         }
-        fixture.advance_clock(Millis(2500), "cd");
         fixture.receive(fixture.header_of('c'), Body::Fail(id('b')));
         let header = Header { current_epoch: Epoch(9), offset: 10, ..fixture.header_of('e') };
         fixture.receive(header, Body::AuthRequest);
