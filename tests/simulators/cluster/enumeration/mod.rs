@@ -43,8 +43,9 @@ fn enumerate(preset: Preset) {
         // All tests see the variable, and only one replays the case.
         if name.starts_with(&format!("{preset:?}")) {
             let ends = workers::run(|mut it| it.claims_next().then(|| trial::replay(&name)));
-            let loss = ends.into_iter().flatten().flatten().next();
-            println!("{name}: {}", loss.map_or("ok".to_owned(), |it| format!("blocked ({it})")));
+            let cause = ends.into_iter().flatten().flatten().next();
+            let end = cause.map_or("ok".to_owned(), |it| format!("needs an operator ({it})"));
+            println!("{name}: {end}");
         }
         return;
     }

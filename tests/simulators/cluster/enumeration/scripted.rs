@@ -3,7 +3,7 @@
 use super::scenario::{Change, Preset, Scenario};
 use super::trial::{Trial, replay};
 use crate::cluster::boundaries::violation;
-use crate::cluster::world::fleet::Mishap;
+use crate::cluster::world::fleet::{Help, Mishap};
 
 /// The cluster must reach its shape without an operator.
 fn recovers(case: &str) {
@@ -93,6 +93,16 @@ fn a_cluster_that_is_blocked_after_a_harmless_fault_is_found() {
     (0..2).for_each(|node| trial.fleet.wipe(node, false));
     let report = violation(|| drop(trial.finish()));
     assert!(report.contains("although no disk is lost"), "{report}");
+}
+
+#[test]
+fn help_that_the_operator_has_to_repeat_is_found() {
+    let mut fleet = Trial::new(Scenario { preset: Preset::Durable, change: Change::Forming }).fleet;
+    for help in [Help::StrayKeysDeleted { node: 0 }, Help::EmptyNodeStarted] {
+        fleet.record_help(help);
+        let report = violation(|| fleet.record_help(help));
+        assert!(report.contains("no lasting effect"), "{report}");
+    }
 }
 
 #[test]

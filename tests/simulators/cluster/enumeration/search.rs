@@ -76,8 +76,8 @@ pub struct Findings {
     pub cases: usize,
     /// The further cases, outside the sample.
     skipped: usize,
-    /// The number of cases that end blocked, by the confirmed cause.
-    blocked: BTreeMap<String, usize>,
+    /// The number of cases that need an operator, by the confirmed cause.
+    unrecovered: BTreeMap<String, usize>,
     /// For each failed case, its name and the first line of the checker's report.
     pub failures: Vec<String>,
 }
@@ -88,8 +88,8 @@ impl Findings {
         self.cases += other.cases;
         self.skipped += other.skipped;
         self.failures.extend(other.failures);
-        for (loss, count) in other.blocked {
-            *self.blocked.entry(loss).or_default() += count;
+        for (cause, count) in other.unrecovered {
+            *self.unrecovered.entry(cause).or_default() += count;
         }
         self
     }
@@ -103,7 +103,8 @@ impl fmt::Display for Findings {
         if self.skipped > 0 {
             write!(f, ", {} more skipped", self.skipped)?;
         }
-        self.blocked.iter().try_for_each(|(loss, count)| write!(f, ", {count} blocked ({loss})"))
+        let mut causes = self.unrecovered.iter();
+        causes.try_for_each(|(cause, count)| write!(f, ", {count} need an operator ({cause})"))
     }
 }
 
@@ -185,8 +186,8 @@ impl Search<'_> {
                 return self.second_faults(fork, &trial.fleet.world.shard_of(injection.victim));
             }
             self.findings.cases += 1;
-            if let Some(loss) = fork.finish() {
-                *self.findings.blocked.entry(loss).or_default() += 1;
+            if let Some(cause) = fork.finish() {
+                *self.findings.unrecovered.entry(cause).or_default() += 1;
             }
         }));
         if let Err(panic) = result {

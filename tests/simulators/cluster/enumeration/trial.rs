@@ -190,8 +190,8 @@ impl Trial {
         self.fleet.suffer(injection.mishap, injection.victim);
     }
 
-    /// Runs to the end under all checkers. Returns the loss for which the cluster is blocked, if it
-    /// is.
+    /// Runs to the end under all checkers. Returns why the cluster needs an operator, if it
+    /// does: the loss for which it is blocked, or the cause of the help that it has got.
     pub fn finish(mut self) -> Option<String> {
         self.fleet.world.journal = None;
         while self.faults_until.is_some() {
@@ -199,7 +199,7 @@ impl Trial {
         }
         if self.fleet.settle() {
             self.fleet.check_rest();
-            return None;
+            return self.fleet.help.first().map(|help| help.cause().to_owned());
         }
         let loss = self.fleet.loss().expect("a blocked fleet has a loss");
         if !self.scenario.destroys_disks() && !self.mishaps.iter().any(|it| it.destroys_disks()) {

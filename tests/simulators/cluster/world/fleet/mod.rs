@@ -17,6 +17,7 @@ use self::checkers::Departure;
 use self::driver::{Command, Driver};
 use self::given_up::GivenUp;
 pub use self::mishap::Mishap;
+pub use self::progress::Help;
 use super::{Event, World};
 use crate::shared::files::Persistence;
 use crate::shared::{Deployment, POLL, pick};
@@ -74,6 +75,8 @@ pub struct Fleet {
     /// When the present cluster was founded.
     founded_at: Millis,
     given_up: Vec<GivenUp>,
+    /// What the operator has had to do in the latest [`Fleet::settle`].
+    pub help: Vec<Help>,
     /// The live members that a deposed primary has forgotten, and when.
     wrongly_forgotten: Vec<(usize, Millis)>,
     hosts: Vec<Host>,
@@ -111,6 +114,7 @@ impl Fleet {
             smallest_shard: shape.shard_size(),
             founded_at: Millis::ZERO,
             given_up: Vec::new(),
+            help: Vec::new(),
             wrongly_forgotten: Vec::new(),
             hosts: Vec::new(),
             commands: Vec::new(),
@@ -265,6 +269,12 @@ impl Fleet {
                 reason.contains("--delete-stray-keys") && (it == node || reason.starts_with(&name))
             });
             if me.is_primary() && !stray.is_empty() && is_advised {
+                let has_keys = !self.world.key_slots(node).intersection(&stray).is_empty();
+                let help = Help::StrayKeysDeleted { node };
+                // Closing the slots may take several calls, because it may wait for a commit.
+                if has_keys || !self.help.contains(&help) {
+                    self.record_help(help);
+                }
                 self.count("stray keys deleted");
                 stray.iter().for_each(|slot| self.world.set_slot(node, slot, SetSlot::Stable));
                 self.world.delete_keys(node, &stray);

@@ -14,10 +14,39 @@ const BLOCKED_FOR: Millis = Millis::from_secs(5);
 /// The time after which an operator attends to a fleet that is `blocked` without a loss.
 const OPERATOR_AFTER: Millis = Millis::from_secs(40);
 
+/// An operator's action without which a fleet would not have reached its shape.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Help {
+    StrayKeysDeleted { node: usize },
+    EmptyNodeStarted,
+}
+
+impl Help {
+    /// Why the autopilot could not do without it.
+    pub fn cause(self) -> &'static str {
+        match self {
+            Help::StrayKeysDeleted { .. } => "stray keys, which may be the last copy",
+            Help::EmptyNodeStarted => "no node is left for a lost shard",
+        }
+    }
+}
+
 impl Fleet {
+    /// Fails if the operator has to repeat an action: each node's stray keys are deleted once, and
+    /// each shard gets one empty node.
+    pub fn record_help(&mut self, help: Help) {
+        self.world.note(format!("operator: {help:?}"));
+        let limit = if help == Help::EmptyNodeStarted { usize::from(self.shape.shards) } else { 1 };
+        if self.help.iter().filter(|it| **it == help).count() >= limit {
+            self.fail(&format!("the operator's help has no lasting effect: {}", help.cause()));
+        }
+        self.help.push(help);
+    }
+
     /// Ends the faults. Returns true once the fleet has its shape, and false if it has lost a shard
-    /// and says so.
+    /// and says so. `help` then lists what an operator has done for that.
     pub fn settle(&mut self) -> bool {
+        self.help.clear();
         self.world.heal();
         self.hazards = Hazards::default();
         self.world.plane.timing = Timing::QUICK;
@@ -35,6 +64,7 @@ impl Fleet {
                 None if self.world.now.since(healed_at) > OPERATOR_AFTER
                     && self.lacks_empty_node() =>
                 {
+                    self.record_help(Help::EmptyNodeStarted);
                     self.count("empty node started");
                     self.add();
                 }
