@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::certificates::ConfigSet;
-use super::shared_config::edit_overlay;
+use super::shared_config::{self, edit_overlay};
 use super::{ControlLoop, answer_to};
 use super::{acl, unsupported};
 use crate::config::shared::swap_settings;
@@ -73,7 +73,11 @@ const HOOKS: &[ConfigHook<ControlLoop>] = &[
     ConfigHook {
         prepare: |_, change| dir::change(&change.before, Arc::make_mut(&mut change.after)),
         undo: |_, change| dir::go_back(&change.before, &change.after),
-        ..ConfigHook::NONE
+        apply: |node, change| {
+            if change.before.dir != change.after.dir {
+                shared_config::change_directory(node, &change.after);
+            }
+        },
     },
     ConfigHook {
         prepare: |_, change| aof::prepare(&change.before, &change.after),

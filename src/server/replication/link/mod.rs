@@ -61,6 +61,9 @@ pub(super) struct PrimaryLink {
     drain: Rc<Drain>,
     /// `None` outside clusters, and until the cluster state machine has named the primary.
     pub(super) cluster_primary: Option<ClusterPrimary>,
+    /// The target of a FAILOVER seems to have another `tls-replication`, and has not answered yet.
+    /// So it has not been asked to take over.
+    pub(super) may_use_wrong_transport: bool,
 }
 
 impl PrimaryLink {
@@ -70,7 +73,7 @@ impl PrimaryLink {
         let backoff = ResyncBackoff::default();
         let dialer = Dialer::default();
         let drain = Rc::default();
-        PrimaryLink { worker, server, rng, backoff, dialer, ticks, drain, cluster_primary: None }
+        PrimaryLink { worker, server, rng, backoff, dialer, ticks, drain, cluster_primary: None, may_use_wrong_transport: false }
     }
 
     pub(super) fn rng(&mut self) -> &mut Rng {
@@ -131,9 +134,13 @@ impl PrimaryLink {
                 continue;
             }
             let hands_over = self.with_role(|role| role.failover != Failover::None);
-            if hands_over && matches!(cut, LinkError::Handshake(Failure::Refused(_))) {
-                // The target has refused to take over, so this node stays primary and resumes
-                // writes.
+            let is_wrong_transport = hands_over && self.may_use_wrong_transport;
+            if is_wrong_transport {
+                tracing::warn!(host, port, "FAILOVER aborted: the target's tls-replication differs");
+            }
+            let is_refused = hands_over && matches!(cut, LinkError::Handshake(Failure::Refused(_)));
+            if is_refused || is_wrong_transport {
+                // The target has not taken over, so this node stays primary and resumes writes.
                 change(&self.server, |_| role::Input::AbortFailover);
                 return;
             }
@@ -257,6 +264,7 @@ impl PrimaryLink {
             if let Some(line) = wire.take_line()? {
                 machine.step(monotonic_millis(), Input::Line(&line), &mut actions);
                 self.server.replication.origin.set(machine.primary_kind());
+                self.may_use_wrong_transport &= matches!(actions[..], [Action::Fail(_)]);
                 continue;
             }
             match timeout(HANDSHAKE_TICK, wire.read()).await {

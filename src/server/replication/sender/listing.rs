@@ -91,6 +91,7 @@ impl ReplicaSender<'_> {
             rdb_only: self.announced.rdb_only,
             is_legacy: self.ask == SyncRequest::Legacy,
             is_redpoll: self.announced.is_redpoll,
+            is_tls: self.is_tls,
             node: self.announced.node,
             acknowledged: 0,
             on_disk: 0,

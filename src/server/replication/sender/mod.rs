@@ -88,6 +88,7 @@ struct ReplicaSender<'a> {
     user: Option<Arc<User>>,
     announced: Announced,
     ask: SyncRequest,
+    is_tls: bool,
     /// When the replica last sent anything.
     last_received: Cell<Millis>,
     /// The number of acknowledgements received.
@@ -130,6 +131,7 @@ pub(in crate::server) async fn serve_replica(
         user: session.client.user.clone(),
         announced: *session.client.announced.clone(),
         ask,
+        is_tls: stream.is_tls(),
         last_received: Cell::new(monotonic_millis()),
         acks: Cell::new(0),
         acked: Notify::new(),
