@@ -73,6 +73,25 @@ impl migrate_client::MigrateClient for ConnectionPool {
         self.transfer_batch(server, to, batch)
     }
 
+    fn server_info(&self, to: MigrateTarget<'_>) -> Result<String, Failure> {
+        // Use a new connection, because the target may have closed a pooled one.
+        let mut connection = connect(&to)?;
+        let login = converse(&mut connection, &to, &[]).unwrap_or_else(|broken| broken.receipt);
+        login.failure.map_or(Ok(()), Err)?;
+        let socket = &mut connection.socket;
+        let out = socket.get_mut();
+        let written = out.write_all(&encode_command(&["INFO", "server"]));
+        written.and_then(|()| out.flush()).map_err(|_| Failure::Write)?;
+        let head = read_line(socket, to.timeout.to_duration()).map_err(|_| Failure::Read)?;
+        if let Some(text) = head.strip_prefix('-') {
+            return Err(Failure::Refused(text.to_owned()));
+        }
+        let length = head.strip_prefix('$').and_then(|digits| digits.parse::<u16>().ok());
+        let mut text = vec![0; usize::from(length.ok_or(Failure::Read)?)];
+        socket.read_exact(&mut text).map_err(|_| Failure::Read)?;
+        Ok(String::from_utf8_lossy(&text).into_owned())
+    }
+
     fn resolve_slot(&self, server: &Server, slot: Slot) {
         self.resolve_in_background(server, slot);
     }
@@ -248,7 +267,7 @@ fn broken(outcome: MigrateOutcome, failure: Failure, error: &io::Error) -> Broke
     Broken { receipt: MigrateOutcome { failure, ..outcome }, retry }
 }
 
-/// Reads one reply without its line ending. All commands sent here have one-line replies.
+/// Reads one line without its ending. All commands sent here but INFO have one-line replies.
 fn read_line(socket: &mut BufReader<Socket>, timeout: Duration) -> io::Result<String> {
     let until = monotonic_time() + timeout;
     let mut line = Vec::new();
