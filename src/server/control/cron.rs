@@ -112,8 +112,8 @@ fn record_memory(server: &Server, now: Millis) {
 fn sample_rates(server: &Server, now: Millis) {
     let mut rates = server.stats.rates.lock();
     rates.operations.sample(server.stats.sum(|worker| &worker.commands), now.0);
-    rates.net_in_bytes.sample(server.stats.sum(|worker| &worker.net_in_bytes), now.0);
-    rates.net_out_bytes.sample(server.stats.sum(|worker| &worker.net_out_bytes), now.0);
+    rates.net_in_bytes.sample(server.stats.total_in_bytes(), now.0);
+    rates.net_out_bytes.sample(server.stats.total_out_bytes(), now.0);
 }
 
 /// `timeout`: closes connections that have sent nothing for that long and wait for nothing.
