@@ -175,7 +175,7 @@ fn post(cx: &mut Ctx<'_>, command: Option<(Token, Admin)>) -> CmdResult<Reply> {
         is_paused: settings.autopilot_paused,
         is_founding: server.autopilot.is_founding.load(Ordering::SeqCst),
         gives_up_lost: settings.gives_up_lost(),
-        uptime: Some(cx.now.since(server.identity.started).0),
+        uptime: Some(cx.monotonic_now().since(server.identity.started).0),
         write_problem: write_problem(cx.conditions).map(str::to_owned),
         verdict: server.autopilot.verdict(settings).unwrap_or_default(),
         is_loading: is_loading(cx),

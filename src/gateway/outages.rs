@@ -36,7 +36,7 @@ impl Outages {
             // A former primary may be promoted again, and then starts without an outage.
             Some(id) => {
                 layout.node(*id).is_some_and(|node| !node.is_replica)
-                    && now.0.abs_diff(outage.confirmed_at.0) <= settings.gateway_timeout.0
+                    && now.since(outage.confirmed_at) <= settings.gateway_timeout
             }
         });
         for node in layout.view.nodes.iter().filter(|it| it.is_suspected && !it.is_replica) {

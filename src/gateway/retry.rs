@@ -153,8 +153,7 @@ impl Retry {
                 self.pause_end = Some(now + Millis(1 << (*refusals).min(8)).min(PAUSE_MAX));
             }
         }
-        // A remaining pause above the maximum means that the clock was set back.
-        if self.pause_end.is_some_and(|end| now < end && end.since(now) <= PAUSE_MAX) {
+        if self.pause_end.is_some_and(|end| now < end) {
             self.refused = Some((part, refusal));
             return Decision::Pause;
         }

@@ -33,6 +33,7 @@ use crate::state::metrics::hot_keys::HotKeys;
 #[derive(Debug)]
 pub struct Identity {
     pub run_id: ReplId,
+    /// The time of the start, at which Unix time and monotonic time are equal.
     pub started: Millis,
     pub pid: u32,
     pub executable: String,

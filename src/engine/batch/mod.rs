@@ -65,7 +65,7 @@ pub(super) fn run(session: &mut Session, worker: &mut Worker, stack: Stack<'_>) 
                 options.one_by_one = true;
             }
             Err(Retry::Behind(older)) => {
-                postpone::wait_behind(session, &worker.server, &older);
+                postpone::wait_behind(session, worker, &older);
                 return Some(0);
             }
             Err(Retry::After(reservation)) => {
@@ -178,7 +178,9 @@ fn attempt(
         let deferred = effects.awaiting.and_then(|_| DeferredCommand::of(&steps[0], ran.began));
         let stats = server.stats.worker(lane);
         let client = &*client.shared;
-        let account = CommandRecorder { server, settings, stats, now: ran.now, client };
+        let clock_offset = clock.offset();
+        let account =
+            CommandRecorder { server, settings, stats, now: ran.now, clock_offset, client };
         let is_answered = ran.blocked.is_none() && deferred.is_none();
         command_stats::record_batch(&account, &steps[..ran.taken], elapsed, is_answered);
         command_stats::record_traffic(&account, lane, steps, keys, elapsed, (requests, execution));
@@ -195,7 +197,7 @@ fn attempt(
 fn enqueue(ticket: &mut Option<Ticket>, server: &Server, scope: Scope, clock: &Clock) {
     if ticket.is_none() {
         let queue = server.keyspace.keyspace_lock().reservations().queue();
-        *ticket = queue.join(scope, clock.time().0, None);
+        *ticket = queue.join(scope, clock.unix_now(), None);
     }
 }
 

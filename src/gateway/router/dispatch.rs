@@ -263,9 +263,7 @@ impl<T: Transport> Router<T> {
     /// time has just ended.
     #[cold]
     pub(super) fn skip_late_parts(&mut self, now: Millis) -> bool {
-        // A time before the wait's start means that the clock was set back.
-        let since = self.round.optional_since;
-        if (since..since + OPTIONAL_WAIT).contains(&now) {
+        if now < self.round.optional_since + OPTIONAL_WAIT {
             return false;
         }
         self.round.has_optional = false;

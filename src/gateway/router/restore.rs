@@ -48,9 +48,7 @@ impl Restoration {
 impl<T: Transport> Router<T> {
     #[inline]
     pub(super) fn restore_if_due(&mut self, cx: &mut Context<'_>) {
-        // A remaining pause above the interval means that the clock was set back.
-        let is_due = |at: Millis| at <= cx.now || at.since(cx.now) > INTERVAL;
-        if self.restoration.due_at.is_some_and(is_due) && self.closure.is_none() {
+        if self.restoration.due_at.is_some_and(|at| at <= cx.now) && self.closure.is_none() {
             let remainder = self.restore_tracking(cx).max(self.restore_subscriptions(cx));
             let due_at = (remainder != Remainder::Nothing).then(|| cx.now + INTERVAL);
             self.restoration = Restoration { due_at, remainder };

@@ -89,9 +89,7 @@ impl Trunk {
         if !std::mem::replace(&mut self.link(id).is_asking, true) {
             self.silence.asking.push(id);
         }
-        // The clock may have been set back.
-        self.silence.asked_at = Some(self.silence.asked_at.map_or(now, |at| at.min(now)));
-        self.silence.asked_at
+        Some(*self.silence.asked_at.get_or_insert(now))
     }
 
     /// Counts a tick. Probes a node that has sent nothing for a whole tick although a link awaits a

@@ -26,7 +26,7 @@ use crate::base::Millis;
 use crate::base::error::with_causes;
 use crate::config::Settings;
 use crate::config::table::Fsync;
-use crate::engine::{unix_millis, unix_time};
+use crate::engine::{monotonic_millis, unix_millis, unix_time};
 use crate::keyspace::{KeyspaceGuard, Scope, Ticket};
 use crate::persist::aof::fingerprint::Checksum;
 use crate::persist::aof::position::checkpoint;
@@ -91,10 +91,10 @@ impl Writer {
             return;
         }
         let reason = if self.is_rewrite_due() { "growth" } else { "BGREWRITEAOF" };
-        server.aof.rewrite_begins(unix_millis());
+        server.aof.rewrite_begins(monotonic_millis());
         if let Err(error) = self.start_rewrite(reason) {
             tracing::error!(error = %with_causes(&error), "Background AOF rewrite failed to start");
-            server.aof.rewrite_ends(unix_millis(), false);
+            server.aof.rewrite_ends(monotonic_millis(), false);
         }
     }
 
@@ -116,7 +116,7 @@ impl Writer {
             size: load(&aof.size),
             base_size: load(&aof.base_size),
             failures: load(&aof.failures),
-            elapsed: unix_millis().since(Millis(load(&aof.rewrite_began))),
+            elapsed: monotonic_millis().since(Millis(load(&aof.rewrite_began))),
         };
         self.open.is_some() && growth.is_due(&self.server.settings.load())
     }
@@ -236,7 +236,7 @@ impl Writer {
         }
         // A rewrite that began while the AOF was off has no incremental file to go with it.
         self.abandon_rewrite();
-        server.aof.rewrite_begins(unix_millis());
+        server.aof.rewrite_begins(monotonic_millis());
         if let Err(error) = self.try_to_begin() {
             let error = with_causes(&error);
             tracing::error!(error, "could not turn on the append-only file");
@@ -304,7 +304,7 @@ impl Writer {
                 }
             }
         }
-        server.aof.rewrite_ends(unix_millis(), taken.is_ok());
+        server.aof.rewrite_ends(monotonic_millis(), taken.is_ok());
     }
 
     /// Replaces all files before incremental file number `first` with a new base.
@@ -393,7 +393,7 @@ impl Writer {
         self.back_off();
         self.server.aof.set_phase(Phase::Off);
         self.close();
-        self.server.aof.rewrite_ends(unix_millis(), false);
+        self.server.aof.rewrite_ends(monotonic_millis(), false);
         self.server.aof.end_flush(Flush::Failed);
     }
 

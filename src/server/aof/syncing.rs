@@ -13,7 +13,7 @@ use super::timed;
 use super::writer::{Open, Writer};
 use crate::config::Settings;
 use crate::config::table::Fsync;
-use crate::engine::unix_time;
+use crate::engine::monotonic_time;
 use crate::replication::WritePosition;
 use crate::state::persistence::aof::Phase;
 
@@ -91,7 +91,7 @@ impl Writer {
             }
             // Count the clients released now, and those that arrived during the fsync.
             let size = self.server.durability.waiting();
-            self.group_commit = GroupCommit { took: unix_time().saturating_sub(now), size };
+            self.group_commit = GroupCommit { took: monotonic_time().saturating_sub(now), size };
             self.mark_durable(written);
             return;
         }

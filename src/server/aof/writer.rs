@@ -27,7 +27,7 @@ use super::syncing::GroupCommit;
 use crate::base::error::{system_text, with_causes};
 use crate::config::Settings;
 use crate::config::table::Fsync;
-use crate::engine::{unix_millis, unix_time};
+use crate::engine::{monotonic_millis, monotonic_time, unix_time};
 use crate::keyspace::Ticket;
 use crate::persist::aof::Manifest;
 use crate::persist::aof::fingerprint::Checksum;
@@ -250,7 +250,7 @@ impl Writer {
         }
         if was_open && self.must_close() && (self.open.is_none() || self.stop_collecting()) {
             tracing::info!("append-only file turned off");
-            server.aof.off_since.store(unix_millis().0, Ordering::Relaxed);
+            server.aof.off_since.store(monotonic_millis().0, Ordering::Relaxed);
             // Close before cancelling the rewrite. A client that turns the AOF on again meanwhile
             // then sees a rewrite in progress until its own rewrite is scheduled.
             self.close();
@@ -319,10 +319,10 @@ impl Writer {
         }
         let Some(open) = &mut self.open else { return false };
         let began_suspended = (!server.aof.writes.is_awaited()).then(Instant::now);
-        let now = unix_time();
+        let now = monotonic_time();
         let before = open.incremental.written();
         let (end, stamp) = server.stamped_end();
-        let form = WriteOptions { stamp, ..form(&settings, now, server.aof.phase()) };
+        let form = WriteOptions { stamp, ..form(&settings, unix_time(), server.aof.phase()) };
         if settings.appendfsync != Fsync::Always {
             open.incremental.output.clear_sync_failure();
         }
@@ -372,12 +372,12 @@ impl Writer {
 
     /// Whether the thread is backing off after a failure.
     pub(super) fn is_backing_off(&self) -> bool {
-        unix_time() < self.retry_at
+        monotonic_time() < self.retry_at
     }
 
     /// Starts backing off after a failure.
     pub(super) fn back_off(&mut self) {
-        self.retry_at = unix_time() + RETRY_AFTER;
+        self.retry_at = monotonic_time() + RETRY_AFTER;
     }
 
     fn is_failing(&self) -> bool {

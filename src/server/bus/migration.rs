@@ -9,6 +9,7 @@ use super::perform::wake_all;
 use crate::base::{Millis, Slot, SlotSet};
 use crate::cluster::Admin;
 use crate::cluster::migration::{Command, Order, PausedSlots, TargetMessage};
+use crate::engine::{monotonic_millis, unix_millis};
 use crate::keyspace::LockedSlots;
 use crate::resp::{Value, encode_command};
 use crate::server::migration::{ExportContext, request_export};
@@ -63,7 +64,8 @@ impl Bus {
         for (client, _) in &self.view.importers {
             if let Some(client) = server.clients.get(*client) {
                 let at = Millis(client.last_active.load(Ordering::Relaxed));
-                self.machine.on_import_data(client.id, at);
+                let silence = monotonic_millis().since(at);
+                self.machine.on_import_data(client.id, unix_millis() - silence);
             }
         }
     }

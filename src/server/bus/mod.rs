@@ -44,7 +44,7 @@ use crate::cluster::link::{LinkBuffers, LinkId};
 use crate::cluster::security::LinkPolicy;
 use crate::cluster::{Action, ClusterView, Input, Machine};
 use crate::config::Settings;
-use crate::engine::unix_millis;
+use crate::engine::{monotonic_millis, unix_millis};
 use crate::replication::role::LinkStatus;
 use crate::shard;
 use crate::state::conditions::Condition;
@@ -290,20 +290,20 @@ impl Bus {
     }
 
     /// Runs the periodic reports and ticks that are due.
-    pub(super) fn tick(&mut self, now: Millis) {
+    pub(super) fn tick(&mut self) {
+        let now = monotonic_millis();
         self.verify_idle_peers();
         if now.since(self.reported).to_duration() >= REPORT_EVERY {
             self.reported = now;
             self.report_buffers();
             self.replace_outdated_links();
         }
-        if now >= self.machine.next_deadline() {
-            self.report_contents();
-            self.report_replication(now);
-            self.report_importers();
-            self.step(Input::Tick);
-            self.tick_member();
-        }
+        // The machine gets every tick, because only a step shows it that the clock was set back.
+        self.report_contents();
+        self.report_replication(now);
+        self.report_importers();
+        self.step(Input::Tick);
+        self.tick_member();
         self.probe();
         self.answer_departure();
         self.count_links();

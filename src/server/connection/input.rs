@@ -80,7 +80,7 @@ impl Connection {
         if std::mem::take(&mut self.has_read) {
             return self.record_activity();
         }
-        let (now, _) = self.context.worker.borrow().clock.time();
+        let now = self.context.worker.borrow().clock.monotonic_now();
         if clients_cron::is_idle(&self.session.client.shared, now) {
             relayed.unwrap_or(self.session.parser()).shrink();
         }

@@ -292,7 +292,7 @@ impl Connection {
     /// Records activity: the peer has sent or received something, so it is not idle.
     #[cold]
     fn record_activity(&self) {
-        let (now, _) = self.context.worker.borrow().clock.time();
+        let now = self.context.worker.borrow().clock.monotonic_now();
         self.session.client.shared.last_active.store(now.0, Ordering::Relaxed);
     }
 
@@ -322,7 +322,7 @@ impl Connection {
             return false;
         };
         if self.alarm.as_ref().is_none_or(|(at, _)| *at != deadline) {
-            let (now, _) = self.context.worker.borrow().clock.time();
+            let now = self.context.worker.borrow().clock.monotonic_now();
             let left = deadline.since(now).to_duration().min(ALARM_MAX);
             self.alarm = Some((deadline, Box::pin(tokio::time::sleep(left))));
         }

@@ -144,7 +144,7 @@ impl Connection {
             let limits = worker.settings().client_output_buffer_limit;
             let listens = client.flags.contains(ClientFlags::SUBSCRIBED);
             let limit = if listens { limits.pubsub } else { limits.normal };
-            (limit, worker.clock.time().0)
+            (limit, worker.clock.monotonic_now())
         });
         if over {
             let stats = &context.worker.borrow().server.stats;

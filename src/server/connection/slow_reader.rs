@@ -144,7 +144,7 @@ impl Connection {
             return false;
         };
         let worker = self.context.worker.borrow();
-        let now = worker.clock.time().0;
+        let now = worker.clock.monotonic_now();
         let (since, least) = unsent.exceeded.map_or((now, bytes), |it| (it.0, it.1.min(bytes)));
         unsent.exceeded = Some((since, least));
         let growth_max = if now.since(since) < BURST { allowance } else { GROWTH_MAX };

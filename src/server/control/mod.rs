@@ -40,7 +40,7 @@ use super::sentinel::SentinelDriver;
 use super::snapshot::{LoadError, Saver};
 use super::ticks::{self, TICK};
 use super::timer::Timer;
-use crate::engine::unix_millis;
+use crate::engine::{monotonic_millis, unix_millis};
 use crate::resp::Value;
 use crate::spec::CmdError;
 use crate::state::conditions::Condition;
@@ -188,11 +188,11 @@ impl ControlLoop {
 
     /// Does the periodic work. Returns false if the process must exit.
     fn tick(&mut self, timer: &mut Timer, wakeups: &mut Wakeups<'_>) -> bool {
-        let now = unix_millis();
+        let now = monotonic_millis();
         timer.set(TICK);
         ticks::advance();
         if let Some(bus) = &mut self.bus {
-            bus.tick(now);
+            bus.tick();
         }
         self.membership.iter_mut().for_each(StandaloneMember::tick);
         let must_trim = self.cron.tick(&self.server, now);
@@ -206,7 +206,7 @@ impl ControlLoop {
         }
         self.saver.tick(&self.server, now);
         super::autopilot::start_if_wanted(&self.server, &self.shared, wakeups.autopilot());
-        if !self.advance_shutdown(now) {
+        if !self.advance_shutdown(unix_millis()) {
             return false;
         }
         self.pauses.tick(&self.server, now);
@@ -261,7 +261,7 @@ impl ControlLoop {
             Request::Memory(request) => resources::serve(request, waiting),
             Request::LoadAof => self.server.aof.request_reload(waiting),
             Request::Pause(Some(pause)) => {
-                self.pauses.extend(&self.server, pause, unix_millis());
+                self.pauses.extend(&self.server, pause, monotonic_millis());
                 pauses::confirm(&self.server, waiting);
             }
             Request::Pause(None) => {

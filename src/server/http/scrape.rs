@@ -14,7 +14,7 @@ use crate::cluster::migration::Command;
 use crate::commands::server::info::metrics::{
     self, ControlReplies, GroupReplies, SentinelReplies, field_of,
 };
-use crate::engine::{unix_millis, unix_time};
+use crate::engine::{monotonic_millis, unix_millis, unix_time};
 use crate::resp::Value;
 use crate::sentinel;
 use crate::state::clients::client::Origin;
@@ -27,7 +27,7 @@ const CONTROL_TIMEOUT: Duration = Duration::from_secs(2);
 /// The text of `/metrics`.
 pub(super) async fn scrape(server: &Server) -> String {
     let replies = timeout(CONTROL_TIMEOUT, control_replies(server)).await.unwrap_or_default();
-    metrics::render(server, unix_time().as_micros() as u64, &replies)
+    metrics::render(server, unix_time().as_micros() as u64, monotonic_millis(), &replies)
 }
 
 async fn control_replies(server: &Server) -> ControlReplies {

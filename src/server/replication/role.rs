@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use super::requests::primary_address;
 use crate::base::{Millis, ReplId};
 use crate::commands::server::info::shard::own_counts;
-use crate::engine::unix_millis;
+use crate::engine::{monotonic_millis, unix_millis};
 use crate::keyspace::KeyspaceGuard;
 use crate::replication::role::{Action, Input};
 use crate::state::conditions::Condition;
@@ -34,7 +34,7 @@ pub(super) fn change(server: &Server, input: impl FnOnce(u64) -> Input) {
 
 /// Like [`change`], for a caller that already holds the exclusive lock.
 pub(super) fn change_within(server: &Server, _: &KeyspaceGuard<'_>, input: Input) {
-    let now = unix_millis();
+    let now = monotonic_millis();
     let mut actions = Vec::new();
     server.replication.lock().step(now, input, &mut actions);
     server.refresh_role(now);

@@ -19,7 +19,7 @@ use super::{OnlineReplicas, Order, Replicator};
 use crate::base::{Millis, ReplId};
 use crate::cluster::{ExpectedPrimary, OldData};
 use crate::commands::server::info::shard::own_counts;
-use crate::engine::unix_millis;
+use crate::engine::{monotonic_millis, unix_millis};
 use crate::replication::failover::{CoordinatedFailover, Next};
 use crate::replication::role::Input;
 use crate::resp::Value;
@@ -111,7 +111,7 @@ impl ReplicationLoop {
                     self.perform(order);
                     self.ticks.request(EACH_TICK);
                 }
-                None => self.tick(unix_millis()),
+                None => self.tick(monotonic_millis()),
             }
         }
     }
@@ -140,12 +140,12 @@ impl ReplicationLoop {
                 }
                 () = self.ticks.receive() => {
                     thread_cache.tick();
-                    self.copies.start_if_due(unix_millis());
+                    self.copies.start_if_due(monotonic_millis());
                 }
                 () = &mut link => return None,
             }
-            server.refresh_role(unix_millis());
-            forget_disconnected(server, unix_millis());
+            server.refresh_role(monotonic_millis());
+            forget_disconnected(server, monotonic_millis());
         }
     }
 
@@ -202,7 +202,7 @@ impl ReplicationLoop {
     fn on_failover_request(&mut self, command: FailoverRequest) {
         match command {
             FailoverRequest::Start { target, timeout, force } => {
-                let deadline = timeout.map(|timeout| unix_millis() + timeout);
+                let deadline = timeout.map(|timeout| monotonic_millis() + timeout);
                 self.failover = Some(CoordinatedFailover { target, deadline, force });
                 tracing::info!("FAILOVER requested: writes are paused");
                 change(&self.server, |_| Input::StartFailover);

@@ -97,7 +97,7 @@ pub struct WorkerStats {
     pub cpu_system_micros: AtomicU64,
     /// The time for which a worker has been busy, as of its latest tick.
     pub busy_micros: AtomicU64,
-    /// The time of that tick, in Unix milliseconds.
+    /// The time of that tick, in monotonic milliseconds.
     pub ticked_at: AtomicU64,
     pub requests: RequestDurations,
     /// Indexed by the command's number in the command table.
@@ -178,7 +178,7 @@ pub struct Stats {
     pub slow_commands: AtomicU64,
     pub slow_micros_sum: AtomicU64,
     pub slow_micros_max: AtomicU64,
-    /// The end of CLIENT PAUSE in Unix milliseconds, or 0.
+    /// The end of CLIENT PAUSE in monotonic milliseconds, or 0.
     pub paused_until: AtomicU64,
     pub rates: Mutex<Rates>,
     /// The error codes that the threads may count.

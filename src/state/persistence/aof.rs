@@ -47,7 +47,7 @@ pub struct Aof {
     pub writes: AofWrites,
     rewriting: AtomicBool,
     scheduled: AtomicBool,
-    /// When the rewrite under way began, in Unix milliseconds.
+    /// When the rewrite under way began, in monotonic milliseconds.
     pub rewrite_began: AtomicU64,
     /// The duration of the latest rewrite in seconds, or -1 if there was none.
     pub rewrite_seconds: AtomicI64,
@@ -55,7 +55,7 @@ pub struct Aof {
     pub rewrites: AtomicU64,
     /// The number of consecutive failed rewrites.
     pub failures: AtomicU64,
-    /// When `appendonly` was last turned off, in Unix milliseconds.
+    /// When `appendonly` was last turned off, in monotonic milliseconds.
     pub off_since: AtomicU64,
     /// A snapshot has been saved since the AOF stopped being written, so it is newer.
     pub has_newer_snapshot: AtomicBool,

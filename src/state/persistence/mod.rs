@@ -14,13 +14,13 @@ use crate::base::Millis;
 /// The status and history of saves.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Saves {
-    /// When the save under way began.
+    /// When the save under way began, in monotonic time.
     pub began: Option<Millis>,
     /// The running save is a background save, so no client waits for it.
     pub in_background: bool,
-    /// When the dataset was last saved, or was known to need no saving.
+    /// When the dataset was last saved, or was known to need no saving, in Unix time.
     pub last_saved: Millis,
-    /// When a background save was last begun.
+    /// When a background save was last begun, in monotonic time.
     pub last_try: Millis,
     pub last_failed: bool,
     /// The number of saves that have failed since the last successful one.

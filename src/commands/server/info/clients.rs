@@ -76,7 +76,7 @@ pub(super) const FIELDS: &[Field] = &[
     })
     .on_gateway(Rule::Worst("none")),
     gauge("paused_timeout_milliseconds", "The remaining time of CLIENT PAUSE.", |it| {
-        it.server.stats.paused_until.load(Ordering::Relaxed).saturating_sub(it.now.0).into()
+        it.server.stats.paused_until.load(Ordering::Relaxed).saturating_sub(it.monotonic.0).into()
     })
     .on_gateway(Rule::Max),
     text(
@@ -169,7 +169,8 @@ impl Clients {
             sum.gateway_clients += u64::from(flags.contains(ClientFlags::GATEWAY) && !is_link);
             sum.subscribed += u64::from(flags.contains(ClientFlags::SUBSCRIBED));
             sum.watching += u64::from(client.watched.load(Ordering::Relaxed) > 0);
-            let idle = reading.now.0.saturating_sub(client.last_active.load(Ordering::Relaxed));
+            let idle =
+                reading.monotonic.0.saturating_sub(client.last_active.load(Ordering::Relaxed));
             sum.active += u64::from(idle < ACTIVE_MILLIS);
             let waits_for_keys = flags.contains(ClientFlags::UNBLOCKABLE);
             let is_postponed = flags.contains(ClientFlags::BLOCKED.union(ClientFlags::POSTPONED));

@@ -63,7 +63,7 @@ pub(super) const FIELDS: &[Field] = &[
     })
     .on_gateway(Rule::Max),
     gauge("rdb_current_bgsave_time_sec", "Duration of the current save so far, or -1.", |it| {
-        or_minus_one(it.saving().in_background().map(|began| it.now.since(began).as_secs()))
+        or_minus_one(it.saving().in_background().map(|began| it.monotonic.since(began).as_secs()))
     })
     .on_gateway(Rule::Max),
     counted(
@@ -98,7 +98,7 @@ pub(super) const FIELDS: &[Field] = &[
     gauge("aof_current_rewrite_time_sec", "Duration of the current rewrite so far, or -1.", |it| {
         let began = Millis(load(&it.server.aof.rewrite_began));
         let is_under_way = it.rewriting().is_under_way;
-        or_minus_one(is_under_way.then(|| it.now.since(began).as_secs()))
+        or_minus_one(is_under_way.then(|| it.monotonic.since(began).as_secs()))
     })
     .on_gateway(Rule::Max),
     text("aof_last_bgrewrite_status", "`ok`, or `err` if the last rewrite failed.", |it| {

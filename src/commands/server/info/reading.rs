@@ -26,8 +26,11 @@ pub(super) struct Reading<'a> {
     pub view: Option<&'a ClusterView>,
     /// The index of the thread that runs the command.
     pub lane: usize,
+    /// Unix time.
     pub now: Millis,
     pub unix_micros: u64,
+    /// Monotonic time, for ages and remaining times.
+    pub monotonic: Millis,
     /// A gateway's client has asked.
     pub is_for_gateway: bool,
     clients: OnceCell<Clients>,
@@ -42,7 +45,9 @@ pub(super) struct Reading<'a> {
 impl<'a> Reading<'a> {
     pub(super) fn new(cx: &Ctx<'a>) -> Reading<'a> {
         let view = cx.view.map(|view| &**view);
-        let reading = Reading::without_client(cx.server, cx.settings, view, cx.unix_micros);
+        let monotonic = cx.monotonic_now();
+        let reading =
+            Reading::without_client(cx.server, cx.settings, view, cx.unix_micros, monotonic);
         let is_for_gateway = cx.client.flags.contains(ClientFlags::GATEWAY);
         Reading { table: cx.table, lane: cx.lane, now: cx.now, is_for_gateway, ..reading }
     }
@@ -54,6 +59,7 @@ impl<'a> Reading<'a> {
         settings: &'a Settings,
         view: Option<&'a ClusterView>,
         unix_micros: u64,
+        monotonic: Millis,
     ) -> Reading<'a> {
         Reading {
             server,
@@ -63,6 +69,7 @@ impl<'a> Reading<'a> {
             lane: 0,
             now: Millis(unix_micros / 1000),
             unix_micros,
+            monotonic,
             is_for_gateway: false,
             clients: OnceCell::new(),
             memory: OnceCell::new(),

@@ -69,7 +69,7 @@ pub(super) const FIELDS: &[Field] = &[
             let down =
                 standing.upstream.as_ref().filter(|primary| primary.link != LinkStatus::Connected);
             let since = |primary: &Upstream| {
-                primary.down_since.map_or(-1, |since| it.now.since(since).as_secs() as i64)
+                primary.down_since.map_or(-1, |since| it.monotonic.since(since).as_secs() as i64)
             };
             down.map(since).into()
         },
@@ -295,7 +295,7 @@ fn replicas(lines: &mut Lines, reading: &Reading<'_>) {
                 replica.ip,
                 replica.port,
                 replica.phase.name(),
-                replica.lag_secs(reading.now),
+                replica.lag_secs(reading.monotonic),
             ),
         );
     }
@@ -333,7 +333,7 @@ struct SyncProgress {
 impl ReplicationStatus {
     pub(super) fn read(reading: &Reading<'_>) -> ReplicationStatus {
         let server = reading.server;
-        let now = reading.now;
+        let now = reading.monotonic;
         let shard = server.member().and_then(|member| member.monitoring_report());
         let role = server.replication.lock();
         let end = server.log.end();

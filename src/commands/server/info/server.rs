@@ -43,10 +43,10 @@ pub(super) const FIELDS: &[Field] = &[
     }),
     gauge("server_time_usec", "Unix time in microseconds.", |it| it.unix_micros.into()),
     gauge("uptime_in_seconds", "Seconds since the start.", |it| {
-        it.now.since(it.server.identity.started).as_secs().into()
+        it.monotonic.since(it.server.identity.started).as_secs().into()
     }),
     gauge("uptime_in_days", "Whole days since the start.", |it| {
-        (it.now.since(it.server.identity.started).as_secs() / 86_400).into()
+        (it.monotonic.since(it.server.identity.started).as_secs() / 86_400).into()
     }),
     gauge("hz", "The setting `hz`, which has no effect.", |it| it.settings.hz.into()),
     gauge("configured_hz", "The setting `hz`.", |it| it.settings.hz.into()),

@@ -43,7 +43,8 @@ pub const COUNTERS: Command = Command::new(
 #[must_use]
 pub fn own_counts(server: &Server, now: Millis) -> Counts {
     let settings = server.settings();
-    let reading = &Reading::without_client(server, &settings, None, now.0 * 1000);
+    // No counter depends on monotonic time.
+    let reading = &Reading::without_client(server, &settings, None, now.0 * 1000, Millis::ZERO);
     Counts {
         fields: field_rows(reading),
         commands: command_rows(reading),

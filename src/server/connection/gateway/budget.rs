@@ -181,7 +181,7 @@ fn activity(router: &Router<Transport>, context: &WorkerContext) -> Option<Activ
     let busy = router.links.remote().iter().filter(|link| link.has_parts());
     let silence = busy.map(|link| context.gateways.trunks.silence(link.node)).max();
     let silence = Millis(silence.unwrap_or_default().as_millis() as u64);
-    let outage = router.outage_age(context.worker.borrow().clock.time().0);
+    let outage = router.outage_age(context.worker.borrow().clock.monotonic_now());
     router.is_busy().then_some(match silence.max(outage) {
         Millis::ZERO if router.is_blocked() => Activity::Moving,
         Millis::ZERO => Activity::Delayed,

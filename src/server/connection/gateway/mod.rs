@@ -218,7 +218,7 @@ impl Responder for Gateway {
 impl Gateway {
     #[inline]
     fn read_clock(&mut self) {
-        self.now = self.home.context.worker.borrow().clock.time().0;
+        self.now = self.home.context.worker.borrow().clock.monotonic_now();
     }
 
     /// Records that requests or replies have moved, so that the client is not idle.

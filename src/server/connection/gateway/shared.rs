@@ -64,13 +64,13 @@ impl Gateways {
     }
 
     fn follow_outages(&self, layout: &Layout, worker: &mut Worker) {
-        let now = worker.clock.time().0;
+        let now = worker.clock.monotonic_now();
         self.outages.borrow_mut().follow(layout, worker.settings(), now);
     }
 
     /// For how much longer requests may wait for a node that is unavailable.
     pub(super) fn time_left(&self, node: NodeId, worker: &mut Worker) -> Duration {
-        let now = worker.clock.time().0;
+        let now = worker.clock.monotonic_now();
         self.outages.borrow().time_left(Some(node), worker.settings(), now).to_duration()
     }
 

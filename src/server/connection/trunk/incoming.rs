@@ -129,7 +129,7 @@ impl Source {
     fn log_in(&self, login: &[u8], context: &WorkerContext) -> CmdResult<Client> {
         let login = Login::decode(login).ok_or(CmdError::Syntax)?;
         let clients = &self.server.clients;
-        let now = context.worker.borrow().clock.time().0;
+        let now = context.worker.borrow().clock.monotonic_now();
         let shared = Arc::new(ClientShared::new(clients.next_id(), self.origin.clone(), now));
         // List the client first, so that a concurrent deletion of its user finds it.
         clients.insert(Arc::clone(&shared));

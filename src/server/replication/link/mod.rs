@@ -73,7 +73,17 @@ impl PrimaryLink {
         let backoff = ResyncBackoff::default();
         let dialer = Dialer::default();
         let drain = Rc::default();
-        PrimaryLink { worker, server, rng, backoff, dialer, ticks, drain, cluster_primary: None, may_use_wrong_transport: false }
+        PrimaryLink {
+            worker,
+            server,
+            rng,
+            backoff,
+            dialer,
+            ticks,
+            drain,
+            cluster_primary: None,
+            may_use_wrong_transport: false,
+        }
     }
 
     pub(super) fn rng(&mut self) -> &mut Rng {
@@ -136,7 +146,11 @@ impl PrimaryLink {
             let hands_over = self.with_role(|role| role.failover != Failover::None);
             let is_wrong_transport = hands_over && self.may_use_wrong_transport;
             if is_wrong_transport {
-                tracing::warn!(host, port, "FAILOVER aborted: the target's tls-replication differs");
+                tracing::warn!(
+                    host,
+                    port,
+                    "FAILOVER aborted: the target's tls-replication differs"
+                );
             }
             let is_refused = hands_over && matches!(cut, LinkError::Handshake(Failure::Refused(_)));
             if is_refused || is_wrong_transport {

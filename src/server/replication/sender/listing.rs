@@ -6,7 +6,6 @@ use tokio::io::AsyncReadExt;
 
 use super::{End, ReplicaSender};
 use crate::base::number::parse_i64;
-use crate::engine::unix_millis;
 use crate::engine::{Session, monotonic_millis};
 use crate::replication::flow_control::FlowState;
 use crate::replication::lag_meter::ReplicaLag;

@@ -18,6 +18,7 @@ mod sentinel;
 use self::exposition::Exposition;
 pub use self::sentinel::{GroupReplies, SentinelReplies};
 use super::reading::Reading;
+use crate::base::Millis;
 use crate::resp::Value;
 use crate::state::Server;
 
@@ -31,10 +32,16 @@ pub struct ControlReplies {
 
 /// Renders all metrics.
 #[must_use]
-pub fn render(server: &Server, unix_micros: u64, replies: &ControlReplies) -> String {
+pub fn render(
+    server: &Server,
+    unix_micros: u64,
+    monotonic: Millis,
+    replies: &ControlReplies,
+) -> String {
     let settings = server.settings();
     let view = server.cluster.as_ref().map(|it| it.load_full());
-    let reading = &Reading::without_client(server, &settings, view.as_deref(), unix_micros);
+    let reading =
+        &Reading::without_client(server, &settings, view.as_deref(), unix_micros, monotonic);
     let primary = replication::primary_of(server);
     let mut out = Exposition::new();
     node::write(&mut out, reading, primary.is_some());

@@ -31,7 +31,7 @@ pub(super) fn write(out: &mut Exposition, reading: &Reading<'_>, is_replica: boo
     }
     write_refusals(out, reading);
     write_certificates(out, server);
-    write_workers(out, server, reading.now);
+    write_workers(out, server, reading.monotonic);
     write_requests(out, server);
 }
 

@@ -56,7 +56,7 @@ fn write_replicas(out: &mut Exposition, reading: &Reading<'_>) {
         if it.phase == Phase::WaitStart { 0 } else { it.acknowledged }.into()
     });
     write("connected_slave_lag_seconds", "Time since a replica last sent something.", &|it| {
-        it.lag_secs(reading.now).into()
+        it.lag_secs(reading.monotonic).into()
     });
     write("replica_lag_bytes", "Bytes that a replica has not acknowledged.", &|it| {
         it.lag.bytes.into()
