@@ -23,10 +23,10 @@ SECTIONS {
     )
     /* A connection */
     *(
-      .text.*7workers8converse* .text.*10Connection4poll* .text.*10Connection3run*
-      .text.*10Connection9read_mail* .text.*10Connection13publish_sizes* .text.*Connection*4read1*
-      .text.*Connection*11count_input* .text.*Connection*5flush* .text.*Connection*6settle*
-      .text.*Connection*6review* .text.*Connection*7may_run* .text.*Connection*11may_collect*
+      .text.*7workers8converse* .text.*9Responder6handle* .text.*6direct*Responder*
+      .text.*10Connection11run_session* .text.*10Connection13publish_sizes*
+      .text.*Connection*4read1* .text.*Connection*11count_input* .text.*Connection*5flush*
+      .text.*Connection*6charge* .text.*Connection*6review* .text.*Connection*7may_run*
       .text.*Connection*13exempt_output* .text.*Connection*16has_backpressure*
       .text.*Connection*16outgrows_account* .text.*Connection*20is_over_output_limit*
       .text.*10connection6timing* .text.*6Budget10poll_write* .text.*8Endpoint9poll_read*
@@ -34,6 +34,19 @@ SECTIONS {
       .text.*5whole13whole_request* .text.*8Requests7holding* .text.*8Requests11forget_done*
       .text.*7Encoder4bulk* .text.*7Encoder4line* .text.*7Encoder6length* .text.*7Encoder9give_back*
       .text.*5Reply6encode* .text.*u64*itoa*3fmt*
+    )
+    /* A trunk */
+    *(
+      .text.*5trunk5drive* .text.*5trunk4read* .text.*5trunk5write* .text.*8outgoing3run*
+      .text.*13IncomingTrunk5serve* .text.*11TrunkBudget* .text.*9TrunkLink10poll_write*
+      .text.*5Trunk7deliver* .text.*5Trunk7advance* .text.*Task*Reader*4take* .text.*6Parser4feed*
+    )
+    /* A gateway's connection */
+    *(
+      .text.*7gateway5spawn* .text.*Gateway*Responder* .text.*8Gateways6layout*
+      .text.*Gateway*13publish_sizes* .text.*Gateway*13count_relayed* .text.*Gateway*13run_busy_home*
+      .text.*Router*7advance* .text.*Router*8dispatch* .text.*Router*14receive_frames*
+      .text.*Router*7receive1* .text.*Router*11input_bytes* .text.*7Planner5relay* .text.*7slot_of*
     )
     /* A batch */
     *(
