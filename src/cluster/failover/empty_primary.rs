@@ -92,7 +92,9 @@ impl TakeoverWait {
         let before = me.gossip.contents;
         let mut contents = cx.dataset.contents;
         let matters = self.is_requested() || (me.is_replica() && cx.dataset.is_loaded);
-        if contents.has_no_keys() && !(matters && may_skip_takeover(cx)) {
+        // Other nodes would take the end of the report for the end of the wait, and refuse to vote.
+        let must_continue = self.is_requested() && before.has_no_keys();
+        if contents.has_no_keys() && !(must_continue || (matters && may_skip_takeover(cx))) {
             contents = Contents::Keys;
         }
         send::set_own_contents(cx, contents);
@@ -108,7 +110,9 @@ impl TakeoverWait {
     /// Periodically broadcasts this node's own FAIL, until the wait ends or no replica is eligible.
     fn request_takeover(&mut self, cx: &mut Context, bus: &mut Bus) {
         let TakeoverWait::Requested { since, announced } = *self else { return };
-        let is_empty = |it: &Node| has_no_more_than(it, cx.table.me()) || is_empty_cache(cx, it);
+        let may_skip = may_skip_takeover(cx);
+        let is_empty =
+            |it: &Node| (may_skip && has_no_more_than(it, cx.table.me())) || is_empty_cache(cx, it);
         if eligible_replicas(&cx.table).all(is_empty) {
             info!("no replica that is eligible for failover has data: serving without data");
             self.end(cx, bus);

@@ -6,7 +6,7 @@ use tracing::info;
 use super::Machine;
 use crate::base::{ConfigEpoch, Millis, NodeId, SlotSet};
 use crate::cluster::failover::{manual, voter};
-use crate::cluster::frame::{Body, Header, HeartbeatKind, MessageFlags};
+use crate::cluster::frame::{Body, Header, HeartbeatKind, MessageFlags, NodeFlags};
 use crate::cluster::gossip::{Incoming, PeerCheck, announcement, failure, introduction, receive};
 use crate::cluster::io::Action;
 use crate::cluster::link::LinkId;
@@ -137,7 +137,11 @@ impl Machine {
 
     /// Handles an UPDATE: the current claims of `subject`, sent by a node that saw stale ones.
     fn on_update(&mut self, subject: NodeId, config_epoch: ConfigEpoch, slots: &SlotSet) {
-        if !roles::accept_update(&mut self.cx, subject, config_epoch) {
+        // A migration's target has its epoch before its slots, and may be lost before its claim
+        // reaches the source. Only an UPDATE can then tell the source that the grant has ended.
+        let ends_grant = self.cx.table.get(subject).is_some_and(|it| it.has(NodeFlags::FAIL))
+            && !self.jobs.given_to(&self.cx, subject, config_epoch).intersection(slots).is_empty();
+        if !roles::accept_update(&mut self.cx, subject, config_epoch) && !ends_grant {
             return;
         }
         self.on_claims(subject, config_epoch, slots);

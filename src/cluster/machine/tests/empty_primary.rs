@@ -155,6 +155,18 @@ fn an_empty_primary_stops_waiting_once_its_replica_reports_that_it_has_no_more()
 }
 
 #[test]
+fn an_empty_primary_keeps_its_report_while_it_waits() {
+    let mut fixture = loaded(MINE, Settings::default(), Contents::Nothing);
+    fixture.actions.clear();
+    report(&mut fixture, 'b', Contents::Unreported);
+    fixture.advance_clock(Millis(1500), "");
+    let sent = fixture.sent_to('c');
+    let reports_nothing =
+        |it: &Frame| Contents::from_flags(it.header.message_flags) == Contents::Nothing;
+    assert!(!sent.is_empty() && sent.iter().all(reports_nothing));
+}
+
+#[test]
 fn an_empty_primary_is_no_longer_marked_as_failing_once_it_stops_waiting() {
     let mut fixture = Fixture::new();
     receive_with(&mut fixture, 'b', Contents::Nothing, Body::Fail(id('b')));

@@ -73,8 +73,10 @@ fn outdated_replica_is_notified_until_it_is_empty_or_its_shard_serves_again() {
     assert!(!notifies_e(&mut fixture, 10), "these keys are from a new sync");
 
     report(&mut fixture, 'b', 'e');
-    fixture.advance_clock(TIMEOUT, "bcd");
-    assert!(notifies_e(&mut fixture, 10), "the primary may still be shutting down");
+    for _ in 0..TIMEOUT.0 / 100 {
+        fixture.advance_clock(Millis(100), "bcd");
+        assert!(notifies_e(&mut fixture, 10), "the primary may still be shutting down");
+    }
     fixture.advance_clock(Millis(100), "bcd");
     assert!(!notifies_e(&mut fixture, 10));
 }

@@ -18,6 +18,8 @@ fn a_source_takes_back_the_slots_that_it_granted_to_a_lost_shard() {
 #[test]
 fn a_cache_recovers_from_losing_the_target_of_a_first_slot() {
     recovers("Cache Forming; LostDisk of actor at appended CLUSTER SYNCSLOTS FINISH #1");
+    // The target's claim has reached some nodes, but not the source.
+    recovers("Cache Growing; LostDisk of actor at appended CLUSTER SYNCSLOTS FINISH #1");
 }
 
 #[test]

@@ -8,6 +8,9 @@ use super::{Event, World};
 use crate::shared::aim::Fault;
 use crate::shared::{Deployment, pick, up_to};
 
+/// The time for which a primary awaits the answers to its report of outdated replicas.
+const REPORT_TIME: Millis = Millis(50);
+
 impl World {
     /// A node, and the nodes that replicate with it or have a log of the same lineage.
     pub fn shard_of(&self, node: usize) -> Vec<usize> {
@@ -98,17 +101,18 @@ impl World {
         }
         self.store(node).begin_shutdown();
         self.reach(node, "shutdown started");
-        let after = self.pause_left(node) + up_to(&mut self.rng, self.plane.timing.shutdown);
+        let mut after = self.pause_left(node) + up_to(&mut self.rng, self.plane.timing.shutdown);
+        let may_report = self.nodes[node].settings.gives_up_lost && self.is_awake(node);
+        if may_report && self.report_outdated_replicas(node) {
+            after = after.max(REPORT_TIME);
+        }
         let incarnation = self.nodes[node].incarnation;
         self.schedule(after, Event::Exit { node, incarnation, downtime });
-        if self.nodes[node].settings.gives_up_lost && self.is_awake(node) {
-            self.report_outdated_replicas(node);
-        }
     }
 
-    /// Lets a cache's primary report the replicas whose link is down. That happens as its shutdown
-    /// begins, because a simulated node does not wait for the answers.
-    fn report_outdated_replicas(&mut self, node: usize) {
+    /// Lets a cache's primary report the replicas whose link is down. Returns whether there are
+    /// any.
+    fn report_outdated_replicas(&mut self, node: usize) -> bool {
         let stores = self.running().into_iter().map(|it| self.stored(it));
         let linked = stores
             .filter(|it| it.upstream == Some(node) && it.link.iter().any(|link| link.is_up()));
@@ -116,11 +120,13 @@ impl World {
         let now = self.local_now(node);
         let mut actions = Vec::new();
         let machine = self.nodes[node].machine.as_mut().expect("it runs");
-        if machine.report_outdated_replicas(now, &responsive, &mut actions) {
+        let is_reported = machine.report_outdated_replicas(now, &responsive, &mut actions);
+        if is_reported {
             self.note(format!("node {node} reports outdated replicas"));
         }
         self.perform(node, actions);
         self.step_member(node);
+        is_reported
     }
 
     pub(super) fn exit(&mut self, node: usize, downtime: Millis) {
