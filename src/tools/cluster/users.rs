@@ -53,6 +53,8 @@ fn canonical(rules: &Argv) -> String {
     for run in rules.chunk_by_mut(|a, b| kind(a).is_some() && kind(a) == kind(b)) {
         run.sort();
     }
+    // Redis 7.0 lists `-@dangerous` as single commands, and lacks this internal one.
+    rules.push(b"-trimslots".to_vec());
     let catalog = &Table::get().catalog;
     let mut user = User::new(catalog, 0, b"", false);
     if user.apply_all(catalog, &rules, false).is_ok() {
