@@ -20,6 +20,7 @@ SECTIONS {
       .text.*12Registration10poll_ready* .text.*TcpStream*9poll_read* .text.*TcpStream*10poll_write*
       .text.*8Timespec3now* .text.*8Timespec12sub_timespec*
       .text.*drop_in_place*..driver..Driver?GT* .text.*HybridStrategy*4load*
+      .text.*6signal6Driver7process*
     )
     /* A connection */
     *(
@@ -33,20 +34,31 @@ SECTIONS {
       .text.*6Parser5parse* .text.*6Parser5spare* .text.*6Parser18announced_capacity*
       .text.*5whole13whole_request* .text.*8Requests7holding* .text.*8Requests11forget_done*
       .text.*7Encoder4bulk* .text.*7Encoder4line* .text.*7Encoder6length* .text.*7Encoder9give_back*
-      .text.*5Reply6encode* .text.*u64*itoa*3fmt*
+      .text.*Connection*9read_mail* .text.*10event_loop4read* .text.*16shrink_if_needed*
+      .text.*Connection*16is_input_covered* .text.*24replicate_before_replies*
+      .text.*5Batch9give_back* .text.*5Reply6encode* .text.*u64*itoa*3fmt*
     )
     /* A trunk */
     *(
       .text.*5trunk5drive* .text.*5trunk4read* .text.*5trunk5write* .text.*8outgoing3run*
       .text.*13IncomingTrunk5serve* .text.*11TrunkBudget* .text.*9TrunkLink10poll_write*
       .text.*5Trunk7deliver* .text.*5Trunk7advance* .text.*Task*Reader*4take* .text.*6Parser4feed*
+      .text.*Trunk*8on_frame* .text.*Trunk*8end_loan* .text.*Trunk*10note_input*
+      .text.*9TrunkLink6unread* .text.*8Endpoint19poll_write_vectored*
     )
     /* A gateway's connection */
     *(
       .text.*7gateway5spawn* .text.*Gateway*Responder* .text.*8Gateways6layout*
-      .text.*Gateway*13publish_sizes* .text.*Gateway*13count_relayed* .text.*Gateway*13run_busy_home*
-      .text.*Router*7advance* .text.*Router*8dispatch* .text.*Router*14receive_frames*
-      .text.*Router*7receive1* .text.*Router*11input_bytes* .text.*7Planner5relay* .text.*7slot_of*
+      .text.*Gateway*13publish_sizes* .text.*Gateway*13count_relayed*
+      .text.*Gateway*13run_busy_home* .text.*Router*7advance* .text.*Router*8dispatch*
+      .text.*Router*14receive_frames* .text.*Router*7receive1* .text.*Router*11input_bytes*
+      .text.*7Planner7fan_out* .text.*7slot_of* .text.*Router*12update_state* .text.*Router*4next1*
+      .text.*Router*13first_attempt* .text.*Router*16drop_if_unusable*
+      .text.*Router*13release_frame* .text.*Router*7link_to* .text.*Router*7node_of*
+      .text.*7Outages3end* .text.*5Round13write_replies* .text.*Gateway*5takes*
+      .text.*7Gateway11with_router* .text.*5Batch13encoded_range* .text.*7Encoder3raw1*
+      .text.*8Requests5adopt* .text.*drop_in_place*gateway..round..*
+      .text.*drop_in_place*gateway..reply..*
     )
     /* A batch */
     *(
@@ -65,7 +77,7 @@ SECTIONS {
       .text.*11LockedSlots9take_keys* .text.*11LockedSlots6unlock* .text.*LockedSlots*4read1*
       .text.*LockedSlots*6string* .text.*4read3get* .text.*5Usage11load_policy*
       .text.*8Recorder4used* .text.*8Adaptive7observe* .text.*8Keyspace12note_changes*
-      .text.*5Table5bytes*
+      .text.*5Table5bytes* .text.*5Cells11lock_sparse* .text.*6Sparse4lock*
     )
     /* SET, and its way to the replicas */
     *(

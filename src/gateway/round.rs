@@ -176,7 +176,7 @@ pub(super) struct Round {
     pub optional_since: Millis,
     /// The unavailable nodes that [`Target::Any`] no longer means.
     pub passed_over: Vec<NodeId>,
-    /// The round has sent nothing yet, and waits until this time for a quiet node's answer.
+    /// The round has sent nothing yet, and waits until this time for the answer to a probe.
     pub probe_end: Option<Millis>,
     /// The round's single request changes each node that replies OK, even if it writes no keys.
     pub changes_nodes: bool,

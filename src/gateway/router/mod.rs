@@ -77,8 +77,8 @@ pub(crate) trait Transport: Default {
     /// have reached the node.
     fn loss(&self) -> Option<LinkFailure>;
 
-    /// `None` if the node has sent something lately. Otherwise asks it for an answer, and returns
-    /// since when that is awaited. The driver calls [`Router::advance`] once it arrives.
+    /// `None` if the node may get a request that could move. Otherwise asks it for an answer, and
+    /// returns since when that is awaited. The driver calls [`Router::advance`] once it arrives.
     fn probe(&self, now: Millis) -> Option<Millis>;
 }
 

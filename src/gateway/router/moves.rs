@@ -30,7 +30,7 @@ impl<T: Transport> Router<T> {
         has_other
     }
 
-    /// Makes the round's first attempt, unless it must wait for a quiet node. Returns whether it
+    /// Makes the round's first attempt, unless it must wait for a probe. Returns whether it
     /// did.
     #[inline]
     pub(super) fn first_attempt(&mut self, cx: &mut Context<'_>) -> bool {
@@ -44,7 +44,7 @@ impl<T: Transport> Router<T> {
         true
     }
 
-    /// Makes a quiet node answer before it gets requests that could move: once a hung node has
+    /// Makes a node answer before it gets requests that could move: once a hung node has
     /// them, they no longer can. Returns the end of that wait, after which the round passes the
     /// node over.
     fn probe(&mut self, cx: &Context<'_>) -> Option<Millis> {

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::io::IoSlice;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
-use std::task::{Poll, Waker};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Poll, Wake, Waker};
 
 use bytes::{Buf, BytesMut};
 
@@ -166,7 +166,16 @@ impl gateway::Transport for Transport {
 
     fn probe(&self, now: Millis) -> Option<Millis> {
         let Transport::Open(link) = self else { return None };
-        link.wire.borrow_mut().gateway_end.ask_if_quiet(link.id, tick_of(now), now.0).map(Millis)
+        link.wire.borrow_mut().gateway_end.ask(link.id, tick_of(now), now.0).map(Millis)
+    }
+}
+
+#[derive(Default)]
+struct Flag(AtomicBool);
+
+impl Wake for Flag {
+    fn wake(self: Arc<Self>) {
+        self.0.store(true, Ordering::Relaxed);
     }
 }
 
@@ -198,8 +207,8 @@ pub struct Connection {
     rounds: RoundPool,
     /// Something has happened for which a real driver would advance the router.
     has_event: bool,
-    /// [`Environment::answers`] at the latest turn.
-    answers: u64,
+    /// Set by the links' waker, and for a link that is left unread.
+    woken: Arc<Flag>,
     /// The gateway's number of retries when the router was last idle.
     retries_before: u64,
 }
@@ -220,7 +229,7 @@ impl Connection {
             home,
             rounds: RoundPool::default(),
             has_event: false,
-            answers: 0,
+            woken: Arc::default(),
             retries_before: 0,
         }
     }
@@ -263,8 +272,11 @@ impl Connection {
             self.has_event = true;
         }
         let all = (HOME..self.router.links.len()).rev();
-        has_progressed |= self.each_link(all, gateway, env, Connection::read);
-        self.has_event |= has_progressed;
+        let is_woken = self.woken.0.swap(false, Ordering::Relaxed);
+        let has_read = self.each_link(all, gateway, env, Connection::read);
+        assert!(is_woken || !has_read, "client {} had input without an event", self.client.id);
+        has_progressed |= has_read;
+        self.has_event |= has_progressed || is_woken;
         self.advance(gateway, env);
         let changed = self.router.links.take_changed();
         has_progressed |= self.each_link(changed, gateway, env, Connection::write);
@@ -296,16 +308,15 @@ impl Connection {
                 self.home.become_user(Arc::new(user));
             }
         }
-        let answers = env.answers;
         let deadline = self.router.deadline().filter(|_| env.flaw != Some(Flaw::TimersAreIgnored));
-        let has_event = std::mem::take(&mut self.has_event)
-            | (std::mem::replace(&mut self.answers, answers) != answers)
-            | deadline.is_some_and(|it| it <= env.now);
+        let has_event =
+            std::mem::take(&mut self.has_event) | deadline.is_some_and(|it| it <= env.now);
         let before = self.visible_state();
         self.with_router(gateway, env, |router, cx| while router.advance(cx) {});
         assert!(
             has_event || self.visible_state() == before,
-            "the router had work without an event"
+            "client {} had work without an event",
+            self.client.id
         );
     }
 
@@ -323,7 +334,7 @@ impl Connection {
                 Transport::Open(open) => open.is_awaited == self.router.awaits_prompt_reply(at),
                 Transport::None | Transport::Opening(_) => at == HOME,
             };
-            assert!(is_current && link.out.is_empty(), "a link had work without an event");
+            assert!(is_current && link.out.is_empty(), "link {at} had work without an event");
         }
         changed.into_iter().for_each(|at| self.router.links.keep_changed(at));
     }
@@ -386,11 +397,14 @@ impl Connection {
         gateway: &mut Gateway,
         env: &mut Environment,
     ) -> Result<bool, LinkFailure> {
+        let waker = Waker::from(Arc::clone(&self.woken));
         if self.follow_silence(at, gateway, env) {
+            waker.wake();
             return Ok(true);
         }
         if !self.router.wants(at) && env.flaw != Some(Flaw::AllLinksAreRead) {
             self.was_throttled = true;
+            waker.wake();
             return Ok(false);
         }
         // The memory account has no room for a merged reply.
@@ -400,12 +414,13 @@ impl Connection {
         // The client's socket is full in this turn.
         if env.is_disturbed && self.router.would_hold(at) && env.rng.chance(0.3) {
             self.router.leave_unread(at, env.now);
+            waker.wake();
             return Ok(false);
         }
         let transport = &mut self.router.links.unmarked(at).transport;
         let Transport::Open(link) = transport else { return Ok(false) };
         if link.unread.is_empty() {
-            let read = link.wire.borrow_mut().gateway_end.read(link.id, Waker::noop());
+            let read = link.wire.borrow_mut().gateway_end.read(link.id, &waker);
             match read {
                 Poll::Pending => return Ok(false),
                 Poll::Ready(Ok(bytes)) => link.unread.extend_from_slice(&bytes),
@@ -418,6 +433,10 @@ impl Connection {
             }
         }
         let bytes = link.unread.split_to(link.unread.len().min(READ_MAX));
+        // The model takes only a part of the bytes, and looks for a silence only before it reads.
+        if !link.unread.is_empty() || link.wire.borrow().gateway_end.is_silent() {
+            waker.wake();
+        }
         self.router.receive(at, &bytes, env.now).expect("the node's frames are valid");
         Ok(true)
     }
@@ -457,6 +476,7 @@ impl Connection {
         gateway: &mut Gateway,
         env: &mut Environment,
     ) -> Result<bool, LinkFailure> {
+        let waker = Waker::from(Arc::clone(&self.woken));
         let is_awaited = self.router.awaits_prompt_reply(at);
         let link = self.router.links.unmarked(at);
         if let Transport::None = link.transport {
@@ -467,7 +487,10 @@ impl Connection {
             let user = self.home.user.as_ref().map_or(0, |user| user.id);
             let login = format!("{} {user}", self.client.id);
             match gateway.open(env.cluster.index_of(link.node), &login, env)? {
-                Some(open) => link.transport = Transport::Open(open),
+                Some(open) => {
+                    link.transport = Transport::Open(open);
+                    waker.wake_by_ref();
+                }
                 None if env.now < deadline => {}
                 None => return Err(LinkFailure::Unreachable("timed out".to_owned())),
             }
@@ -480,7 +503,7 @@ impl Connection {
             return Ok(false);
         }
         let slices = [IoSlice::new(&open.unsent)];
-        let written = open.wire.borrow_mut().gateway_end.write(open.id, &slices, Waker::noop());
+        let written = open.wire.borrow_mut().gateway_end.write(open.id, &slices, &waker);
         // The next read reports the end of the link.
         let Poll::Ready(Ok(len)) = written else { return Ok(false) };
         open.unsent.advance(len);

@@ -101,7 +101,7 @@ impl Wire {
         if !self.gateway_end.is_lost() {
             has_progressed |= carry(&mut self.gateway_end, &mut self.node_end, &mut env.rng);
             if carry(&mut self.node_end, &mut self.gateway_end, &mut env.rng) {
-                env.answers += u64::from(self.gateway_end.note_input(tick_of(env.now)));
+                self.gateway_end.note_input(tick_of(env.now));
                 has_progressed = true;
             }
         }

@@ -95,9 +95,6 @@ pub struct Environment {
     pub cluster: Cluster,
     pub wires: Vec<SharedWire>,
     pub trunks_opened: i64,
-    /// The number of times that a quiet node has answered, which wakes the links that have asked.
-    pub answers: u64,
-    /// The names of the revoked trunks.
     pub revoked: BTreeSet<i64>,
     pub checker: Checker,
     /// The changes in home sessions that their routers have yet to see, by client.
@@ -146,7 +143,6 @@ impl<'a> World<'a> {
             cluster,
             wires,
             trunks_opened: 0,
-            answers: 0,
             revoked: BTreeSet::new(),
             checker,
             settings,

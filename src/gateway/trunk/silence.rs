@@ -4,8 +4,9 @@
 //! of ticks, and until it answers on the trunk. Only the ticks that the worker has seen count, so
 //! the worker's own stall is no silence of the node.
 //!
-//! A node is merely *quiet* if it has sent nothing lately. It must answer a probe before it gets a
-//! request that could go elsewhere, because a request that a hung node has received no longer can.
+//! A request that a hung node has received can no longer go elsewhere. So a node that is merely
+//! *quiet*, because it has sent nothing lately, must answer a probe before it gets a new link. A
+//! request that could move needs a recent answer to another such request, or else to a probe.
 
 use std::time::Duration;
 
@@ -28,7 +29,11 @@ pub(super) struct Silence {
     is_silent: bool,
     /// The number of the tick of the latest input.
     heard_at: u64,
-    /// The links that wait for a quiet node's answer, and the time at which the first has asked.
+    /// A link has asked since the latest input.
+    is_asked: bool,
+    /// Until this tick, a link that asks need not wait.
+    trusted_until: u64,
+    /// The links that wait for the node's answer, and the time at which the first has asked.
     asking: Vec<LinkId>,
     asked_at: Option<u64>,
 }
@@ -64,7 +69,9 @@ impl Trunk {
     pub fn note_input(&mut self, tick: u64) -> bool {
         let was_quiet = self.is_quiet(tick);
         self.silence.heard_at = tick;
-        if self.silence.asked_at.take().is_some() {
+        if std::mem::take(&mut self.silence.is_asked) {
+            self.silence.trusted_until = tick + QUIET_TICKS;
+            self.silence.asked_at = None;
             for id in std::mem::take(&mut self.silence.asking) {
                 let Some(link) = self.links.get_mut(&id) else { continue };
                 link.is_asking = false;
@@ -79,10 +86,12 @@ impl Trunk {
         tick >= self.silence.heard_at + QUIET_TICKS
     }
 
-    /// If the node is quiet, probes it, and wakes the link when it answers. Returns the time at
-    /// which a link has first asked, so that all links share one wait.
-    pub fn ask_if_quiet(&mut self, id: LinkId, tick: u64, now: u64) -> Option<u64> {
-        if !self.is_quiet(tick) {
+    /// Asks whether a link may send a request that could move, which `None` allows. Otherwise
+    /// probes the node, and wakes the link when it answers. Returns the time at which a link has
+    /// first asked, so that all links share one wait.
+    pub fn ask(&mut self, id: LinkId, tick: u64, now: u64) -> Option<u64> {
+        self.silence.is_asked = true;
+        if tick < self.silence.trusted_until {
             return None;
         }
         self.probe();
@@ -138,17 +147,19 @@ mod tests {
     }
 
     #[test]
-    fn links_share_the_wait_for_a_quiet_node_until_it_is_heard() {
+    fn links_share_the_wait_for_an_answer_which_then_lasts_for_two_ticks() {
         let mut trunk = Trunk::new(Side::Gateway);
         let [one, other] = [(); 2].map(|()| trunk.open(b""));
-        trunk.note_input(10);
-        assert_eq!((trunk.ask_if_quiet(one, 11, 1100), trunk.is_probing()), (None, false));
-        assert_eq!((trunk.ask_if_quiet(one, 12, 1200), trunk.is_probing()), (Some(1200), true));
-        assert_eq!(trunk.ask_if_quiet(other, 15, 1500), Some(1200));
+        trunk.note_input(12);
+        assert_eq!([13, 14].map(|tick| trunk.is_quiet(tick)), [false, true]);
+        assert_eq!((trunk.ask(one, 12, 1200), trunk.is_probing()), (Some(1200), true));
+        assert_eq!(trunk.ask(other, 15, 1500), Some(1200));
         trunk.close(one, true);
         assert!(trunk.note_input(16));
-        assert_eq!(trunk.ask_if_quiet(other, 17, 1700), None);
-        assert_eq!(trunk.ask_if_quiet(other, 18, 1800), Some(1800));
+        assert_eq!(trunk.ask(other, 17, 1700), None);
+        assert!(!trunk.note_input(17));
+        assert_eq!(trunk.ask(other, 18, 1800), None);
+        assert_eq!(trunk.ask(other, 19, 1900), Some(1900));
     }
 
     #[test]

@@ -1,5 +1,8 @@
 //! Tests of the trunk's frames, flow control and turns.
 
+use std::cell::RefCell;
+use std::rc::Rc;
+
 use proptest::prelude::*;
 
 use super::exercise::check_stream;

@@ -21,6 +21,9 @@ impl Responder for Connection {
 
     #[inline]
     fn begin(&mut self, cx: &mut Context<'_>) {
+        if !self.is_in_own_task {
+            self.prefetch();
+        }
         self.follow_account(cx);
     }
 

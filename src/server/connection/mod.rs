@@ -44,6 +44,7 @@ use crate::engine::{Progress, Session, Suspended};
 use crate::resp::{OutputQueue, scanner};
 use crate::state::ClientFlags;
 use crate::state::account::ACCOUNT;
+use crate::types::compact::prefetch_value;
 
 /// Bytes read ahead of a request that is waiting.
 const READ_AHEAD_MAX: usize = 1024 * 1024;
@@ -204,6 +205,14 @@ impl Connection {
             stream.close();
         }
         None
+    }
+
+    /// After a pause, the connection's state has left the cache. Its misses should overlap.
+    #[inline]
+    fn prefetch(&self) {
+        prefetch_value(self);
+        prefetch_value(&*self.session.client.shared);
+        self.budget.as_deref().into_iter().for_each(prefetch_value);
     }
 
     /// Whether the outbox's backpressure blocks this connection. A connection that waits for

@@ -21,7 +21,6 @@ use crate::engine::{Progress, Session};
 use crate::resp::OutputQueue;
 use crate::server::net::Socket;
 use crate::server::workers::Order;
-use crate::types::compact::prefetch_value;
 
 /// A connection on its way to another worker. The fields are those of [`Connection`].
 pub(in crate::server) struct Moving {
@@ -45,11 +44,8 @@ impl Connection {
     /// move there.
     #[inline]
     pub(in crate::server) fn turn(&mut self, cx: &mut Context<'_>) -> Poll<Option<usize>> {
-        // After a pause this state has left the cache. Its misses should overlap.
         if !self.is_write_postponed {
-            prefetch_value(self);
-            prefetch_value(&*self.session.client.shared);
-            self.budget.as_deref().into_iter().for_each(prefetch_value);
+            self.prefetch();
         }
         let began = self.context.balancer.is_active().then(|| (Instant::now(), self.work_done()));
         if self.poll(cx).is_ready() {

@@ -127,7 +127,7 @@ impl gateway::Transport for Transport {
     }
 
     fn probe(&self, now: Millis) -> Option<Millis> {
-        self.on_trunk()?.ask_if_quiet(now)
+        self.on_trunk()?.ask(now)
     }
 }
 

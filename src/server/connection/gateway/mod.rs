@@ -32,6 +32,8 @@ use crate::types::compact::prefetch_value;
 
 /// The most steps that a connection takes before it yields to the worker's other connections.
 const STEPS_MAX: usize = 16;
+/// Prefetching more links would cost more than the miss on the one that a request uses.
+const LINKS_PREFETCHED: usize = 4;
 
 struct Gateway {
     home: Connection,
@@ -98,9 +100,11 @@ impl Responder for Gateway {
 
     #[inline]
     fn begin(&mut self, cx: &mut Context<'_>) {
-        // With hundreds of clients, this state has left the cache. Its misses should overlap.
-        prefetch_value(self);
-        prefetch_value(&*self.home.session.client.shared);
+        if !self.home.is_write_postponed {
+            self.home.prefetch();
+            prefetch_value(&self.router);
+            self.router.links.iter().take(LINKS_PREFETCHED).for_each(prefetch_value);
+        }
         self.follow_account(cx);
         self.read_clock();
         // A wake-up does not tell which of these waits has ended.

@@ -57,9 +57,9 @@ impl TrunkLink {
         self.trunk.borrow_mut().attach(self.id, reader, waker);
     }
 
-    /// See [`Trunk::ask_if_quiet`].
-    pub fn ask_if_quiet(&self, now: Millis) -> Option<Millis> {
-        self.trunk.borrow_mut().ask_if_quiet(self.id, ticks::number(), now.0).map(Millis)
+    /// See [`Trunk::ask`].
+    pub fn ask(&self, now: Millis) -> Option<Millis> {
+        self.trunk.borrow_mut().ask(self.id, ticks::number(), now.0).map(Millis)
     }
 
     #[inline]
