@@ -71,8 +71,8 @@ impl Machine {
                     self.promote();
                 }
             }
-            (Some(_), Body::Update { config_epoch, node, slots }) => {
-                self.on_update(node, config_epoch, &slots);
+            (Some(sender), Body::Update { config_epoch, node, slots }) => {
+                self.receive_update(sender, node, config_epoch, &slots);
             }
             (Some(sender), Body::MfStart) if frame.header.primary.is_none() => {
                 self.handover_requested(sender);
@@ -136,12 +136,33 @@ impl Machine {
     }
 
     /// Handles an UPDATE: the current claims of `subject`, sent by a node that saw stale ones.
+    /// A migration's target has its epoch before its slots, and may fail when only some nodes have
+    /// heard its claim. Their UPDATE then has no new epoch. It still ends the source's grant, and
+    /// the source tells the other nodes.
+    fn receive_update(
+        &mut self,
+        sender: NodeId,
+        subject: NodeId,
+        epoch: ConfigEpoch,
+        slots: &SlotSet,
+    ) {
+        self.on_update(subject, epoch, slots);
+        if !self.cx.table.get(subject).is_some_and(|it| it.has(NodeFlags::FAIL)) {
+            return;
+        }
+        let overlaps = |other: &SlotSet| !other.intersection(slots).is_empty();
+        let ends_grant = overlaps(&self.jobs.given_to(&self.cx, subject, epoch));
+        if ends_grant || self.cx.table.get(sender).is_some_and(|it| overlaps(&it.slots)) {
+            self.on_claims(subject, epoch, slots);
+        }
+        if ends_grant && !overlaps(&self.cx.table.me().slots) {
+            let update = Body::Update { config_epoch: epoch, node: subject, slots: slots.clone() };
+            self.bus.send_to_all(&mut self.cx, |_| true, update, MessageFlags::empty());
+        }
+    }
+
     fn on_update(&mut self, subject: NodeId, config_epoch: ConfigEpoch, slots: &SlotSet) {
-        // A migration's target has its epoch before its slots, and may be lost before its claim
-        // reaches the source. Only an UPDATE can then tell the source that the grant has ended.
-        let ends_grant = self.cx.table.get(subject).is_some_and(|it| it.has(NodeFlags::FAIL))
-            && !self.jobs.given_to(&self.cx, subject, config_epoch).intersection(slots).is_empty();
-        if !roles::accept_update(&mut self.cx, subject, config_epoch) && !ends_grant {
+        if !roles::accept_update(&mut self.cx, subject, config_epoch) {
             return;
         }
         self.on_claims(subject, config_epoch, slots);

@@ -433,10 +433,8 @@ impl Connection {
             }
         }
         let bytes = link.unread.split_to(link.unread.len().min(READ_MAX));
-        // The model takes only a part of the bytes, and looks for a silence only before it reads.
-        if !link.unread.is_empty() || link.wire.borrow().gateway_end.is_silent() {
-            waker.wake();
-        }
+        // Unlike a real driver, the model takes only a part of what has arrived.
+        waker.wake();
         self.router.receive(at, &bytes, env.now).expect("the node's frames are valid");
         Ok(true)
     }

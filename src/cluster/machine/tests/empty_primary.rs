@@ -159,7 +159,7 @@ fn an_empty_primary_keeps_its_report_while_it_waits() {
     let mut fixture = loaded(MINE, Settings::default(), Contents::Nothing);
     fixture.actions.clear();
     report(&mut fixture, 'b', Contents::Unreported);
-    fixture.advance_clock(Millis(1500), "");
+    fixture.advance_clock(Millis(1500), "bc");
     let sent = fixture.sent_to('c');
     let reports_nothing =
         |it: &Frame| Contents::from_flags(it.header.message_flags) == Contents::Nothing;

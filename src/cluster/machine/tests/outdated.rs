@@ -65,6 +65,7 @@ fn only_a_cache_reports_a_silent_replica_and_awaits_the_answers() {
 #[test]
 fn outdated_replica_is_notified_until_it_is_empty_or_its_shard_serves_again() {
     let mut fixture = cache(NODES);
+    fixture.advance_clock(Millis(200), "bcde");
     report(&mut fixture, 'c', 'e');
     assert!(!notifies_e(&mut fixture, 10), "only its own primary may report it");
     report(&mut fixture, 'b', 'e');
