@@ -75,6 +75,20 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "A replica of {{ $labels.instance }} is {{ $value }} seconds behind"
+      # Selects each primary with slots whose shard has several nodes, but only one zone. The rule
+      # is silent while the zone of any node is unknown.
+      - alert: RedpollShardInOneZone
+        expr: >-
+          redis_cluster_node_info and on (job, instance) redis_cluster_my_slots > 0
+          and on (job, shard_id) count by (job, shard_id) (redis_cluster_node_info) > 1
+          and on (job, shard_id) count by (job, shard_id)
+          (count by (job, shard_id, availability_zone) (redis_cluster_node_info)) == 1
+          unless on (job) redis_cluster_node_info{availability_zone=""}
+          unless on (job) up == 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} and all its replicas are in zone {{ $labels.availability_zone }}"
       - alert: RedpollGuaranteeInactive
         expr: >-
           redis_shard_guarantee{state!="kept"} == 1 unless on (job, instance)

@@ -4,6 +4,7 @@ use support::shards::tool;
 use support::{Program, binary, eventually, free_port, nodes_seen_by};
 
 use super::fleet::{DURABLE, Fleet, reports};
+use crate::monitoring::http;
 
 #[test]
 fn cluster_forms_only_from_exactly_its_nodes_and_spreads_over_zones() {
@@ -23,6 +24,22 @@ fn cluster_forms_only_from_exactly_its_nodes_and_spreads_over_zones() {
     assert!(shards.iter().all(|it| it[0] / 2 != it[1] / 2), "{shards:?}");
     assert_eq!(shards.iter().map(|it| 1 << (it[0] / 2)).sum::<u32>(), 0b111, "{shards:?}");
     fleet.client().check("MSET a 1 b 2 c 3 => +OK");
+}
+
+#[test]
+fn shards_in_one_zone_are_reported_without_an_error() {
+    let mut fleet = Fleet::new(3, 1, "");
+    fleet.start(0..6);
+    fleet.set("availability-zone", "host-a");
+    fleet.wait_for("ok", "and all its replicas are in zone host-a");
+    let node = &fleet.nodes[0];
+    eventually("the check passes, and warns of each shard", || {
+        let (is_healthy, output) = tool(&format!("check {}", node.address()));
+        is_healthy && output.matches(r#"and all its replicas are in zone "host-a""#).count() == 3
+    });
+    let metrics = http::get(http::enable(node), "/metrics").body;
+    let info = metrics.lines().find(|line| line.starts_with("redis_cluster_node_info"));
+    assert!(info.is_some_and(|line| line.contains(r#"availability_zone="host-a""#)), "{info:?}");
 }
 
 #[test]

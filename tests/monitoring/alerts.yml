@@ -87,6 +87,77 @@ tests:
               summary: "Several nodes act as the primary of shard s1"
   - interval: 1m
     input_series:
+      # A shard in one zone.
+      - series: 'redis_cluster_node_info{job="redpoll",instance="a:1",shard_id="s1",role="master",availability_zone="z1"}'
+        values: 1+0x70
+      - series: 'redis_cluster_my_slots{job="redpoll",instance="a:1"}'
+        values: 100+0x70
+      - series: 'redis_cluster_node_info{job="redpoll",instance="b:1",shard_id="s1",role="slave",availability_zone="z1"}'
+        values: 1+0x70
+      - series: 'up{job="redpoll",instance="a:1"}'
+        values: 1+0x70
+      # A shard in two zones.
+      - series: 'redis_cluster_node_info{job="redpoll",instance="c:1",shard_id="s2",role="master",availability_zone="z1"}'
+        values: 1+0x70
+      - series: 'redis_cluster_my_slots{job="redpoll",instance="c:1"}'
+        values: 100+0x70
+      - series: 'redis_cluster_node_info{job="redpoll",instance="d:1",shard_id="s2",role="slave",availability_zone="z1"}'
+        values: 1+0x70
+      - series: 'redis_cluster_node_info{job="redpoll",instance="e:1",shard_id="s2",role="slave",availability_zone="z2"}'
+        values: 1+0x70
+      # A shard without replicas.
+      - series: 'redis_cluster_node_info{job="redpoll",instance="f:1",shard_id="s3",role="master",availability_zone="z1"}'
+        values: 1+0x70
+      - series: 'redis_cluster_my_slots{job="redpoll",instance="f:1"}'
+        values: 100+0x70
+      # A shard without slots.
+      - series: 'redis_cluster_node_info{job="redpoll",instance="g:1",shard_id="s4",role="master",availability_zone="z1"}'
+        values: 1+0x70
+      - series: 'redis_cluster_my_slots{job="redpoll",instance="g:1"}'
+        values: 0+0x70
+      - series: 'redis_cluster_node_info{job="redpoll",instance="h:1",shard_id="s4",role="slave",availability_zone="z1"}'
+        values: 1+0x70
+      # A cluster with only one zone.
+      - series: 'redis_cluster_node_info{job="redpoll-single",instance="a:1",shard_id="s1",role="master",availability_zone="z1"}'
+        values: 1+0x70
+      - series: 'redis_cluster_my_slots{job="redpoll-single",instance="a:1"}'
+        values: 100+0x70
+      - series: 'redis_cluster_node_info{job="redpoll-single",instance="b:1",shard_id="s1",role="slave",availability_zone="z1"}'
+        values: 1+0x70
+      # A cluster in which one node declares no zone.
+      - series: 'redis_cluster_node_info{job="redpoll-partial",instance="a:1",shard_id="s1",role="master",availability_zone="z1"}'
+        values: 1+0x70
+      - series: 'redis_cluster_my_slots{job="redpoll-partial",instance="a:1"}'
+        values: 100+0x70
+      - series: 'redis_cluster_node_info{job="redpoll-partial",instance="b:1",shard_id="s1",role="slave",availability_zone="z1"}'
+        values: 1+0x70
+      - series: 'redis_cluster_node_info{job="redpoll-partial",instance="c:1",shard_id="s2",role="master",availability_zone=""}'
+        values: 1+0x70
+      - series: 'redis_cluster_my_slots{job="redpoll-partial",instance="c:1"}'
+        values: 100+0x70
+      # A cluster in which one node does not answer.
+      - series: 'redis_cluster_node_info{job="redpoll-down",instance="a:1",shard_id="s1",role="master",availability_zone="z1"}'
+        values: 1+0x70
+      - series: 'redis_cluster_my_slots{job="redpoll-down",instance="a:1"}'
+        values: 100+0x70
+      - series: 'redis_cluster_node_info{job="redpoll-down",instance="b:1",shard_id="s1",role="slave",availability_zone="z1"}'
+        values: 1+0x70
+      - series: 'up{job="redpoll-down",instance="c:1"}'
+        values: 0+0x70
+    alert_rule_test:
+      - alertname: RedpollShardInOneZone
+        eval_time: 14m
+      - alertname: RedpollShardInOneZone
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: { job: "redpoll", instance: "a:1", shard_id: "s1", role: "master", availability_zone: "z1", severity: "warning" }
+            exp_annotations:
+              summary: "a:1 and all its replicas are in zone z1"
+          - exp_labels: { job: "redpoll-single", instance: "a:1", shard_id: "s1", role: "master", availability_zone: "z1", severity: "warning" }
+            exp_annotations:
+              summary: "a:1 and all its replicas are in zone z1"
+  - interval: 1m
+    input_series:
       - series: 'redis_cluster_migrating_slots{job="redpoll",instance="a:1"}'
         values: 0+0x70
       - series: 'redis_cluster_importing_slots{job="redpoll",instance="a:1"}'

@@ -90,6 +90,12 @@ impl<'a> Shard<'a> {
         self.kept().filter(|member| member.entry.zone == zone).count()
     }
 
+    /// Whether the shard has replicas, and all of them are in the primary's zone.
+    pub fn is_in_one_zone(&self) -> bool {
+        let zone = &self.primary.entry.zone;
+        self.members.len() > 1 && self.members.iter().all(|member| member.entry.zone == *zone)
+    }
+
     pub fn kept_replicas(&self) -> impl Iterator<Item = &'a Status> {
         self.kept().filter(|it| it.entry.id != self.primary.entry.id).filter_map(|it| it.live)
     }

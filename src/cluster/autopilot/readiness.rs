@@ -132,8 +132,9 @@ pub(super) fn result(inventory: &Inventory<'_>) -> Verdict {
             .because(format!("waiting until its shard drops the lost node {lost}"));
     }
     let mut reason = "the cluster has its desired shape".to_owned();
-    if let Some(zone) = majority::critical_zone(inventory) {
-        reason += &format!(" (but the loss of zone {zone} would stop the cache)");
+    let warnings = zone_warnings(inventory);
+    if !warnings.is_empty() {
+        reason += &format!(" (but {})", warnings.join(", and "));
     }
     let surplus = inventory.members.iter().filter(|member| !member.is_kept);
     let names: Vec<_> = surplus.map(|member| member.entry.name()).collect();
@@ -141,4 +142,18 @@ pub(super) fn result(inventory: &Inventory<'_>) -> Verdict {
         reason += &format!(", and does not need {}", names.join(" "));
     }
     State::Ok.because(reason)
+}
+
+/// The harm that the loss of one zone would do to a cluster that has its shape.
+fn zone_warnings(inventory: &Inventory<'_>) -> Vec<String> {
+    let mut warnings = Vec::new();
+    if let Some(zone) = majority::critical_zone(inventory) {
+        warnings.push(format!("the loss of zone {zone} would stop the cache"));
+    }
+    let has_zones = inventory.members.iter().all(|member| !member.entry.zone.is_empty());
+    if has_zones && let Some(shard) = inventory.owners().find(|shard| shard.is_in_one_zone()) {
+        let zone = &shard.primary.entry.zone;
+        warnings.push(format!("{} and all its replicas are in zone {zone}", shard.name()));
+    }
+    warnings
 }

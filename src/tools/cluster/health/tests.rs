@@ -255,7 +255,7 @@ fn zone_findings(layout: &str, acks: &str) -> Vec<String> {
 
 #[test]
 fn zone_with_a_whole_shard_or_half_of_the_primaries_is_reported() {
-    for layout in ["ab bc ca", "ab ac bc ba ca", "a b c", "aa aa aa", "aa ab c-", "ab ba"] {
+    for layout in ["ab bc ca", "ab ac bc ba ca", "a b c", "a a a", "aa ab c-", "ab ba"] {
         assert_eq!(zone_findings(layout, "0"), [""; 0], "{layout}");
     }
     let whole = r#"h:4 and all its replicas are in zone "b""#;
@@ -263,4 +263,12 @@ fn zone_with_a_whole_shard_or_half_of_the_primaries_is_reported() {
     let half = r#"zone "a" has 2 of the 4 primaries: if it is lost, no replica can be elected"#;
     assert_eq!(zone_findings("abc acb bca cab", "0"), [half]);
     assert_eq!(zone_findings("abc acb bca cab", "1"), [""; 0]);
+}
+
+#[test]
+fn shards_with_replicas_are_reported_if_all_nodes_declare_the_same_zone() {
+    let shards = [1, 4].map(|port| format!(r#"h:{port} and all its replicas are in zone "a""#));
+    assert_eq!(zone_findings("aa a aaa", "0"), shards);
+    assert_eq!(zone_findings("aa a aa-", "0"), [""; 0]);
+    assert_eq!(zone_findings("-- - ---", "0"), [""; 0]);
 }

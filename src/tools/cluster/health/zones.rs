@@ -7,17 +7,20 @@ use super::topology::shard_failover_obstacle;
 use crate::tools::client::{Member, Topology};
 use crate::tools::cluster::status::Statuses;
 
-/// Finds nothing unless the zone of every node is known, and there are several zones.
+/// Finds nothing unless the zone of every node is known.
 pub(super) fn examine(topology: &Topology, statuses: &Statuses) -> Vec<Finding> {
     let zone_of = |node: &Member| {
         let settings = statuses.get(&node.id)?.settings.as_ref().ok()?;
         settings.get("availability-zone").filter(|zone| !zone.is_empty())
     };
     let zones: Option<BTreeSet<_>> = topology.all_members().map(zone_of).collect();
-    let Some(zones) = zones.filter(|zones| zones.len() > 1) else { return Vec::new() };
+    let Some(zones) = zones else { return Vec::new() };
     let owners: Vec<_> = topology.primaries().filter(|it| !it.slots.is_empty()).collect();
-    // Fewer than three primaries have their own finding, whatever their zones are.
-    let needs_majority = owners.len() >= 3 && shard_failover_obstacle(topology, statuses).is_some();
+    // Fewer than three primaries have their own finding, whatever their zones are. The loss of the
+    // only zone leaves no replica to elect.
+    let needs_majority = owners.len() >= 3
+        && zones.len() > 1
+        && shard_failover_obstacle(topology, statuses).is_some();
     let mut found = Vec::new();
     for zone in zones {
         let is_inside = |node: &Member| zone_of(node) == Some(zone);

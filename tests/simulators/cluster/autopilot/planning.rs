@@ -27,12 +27,17 @@ fn decide(nodes: &[Status]) -> (State, Option<Order>) {
     round(&mut Pilot::default(), 1, nodes)
 }
 
-fn round(pilot: &mut Pilot, now: u64, nodes: &[Status]) -> (State, Option<Order>) {
+fn poll_of(nodes: &[Status]) -> Poll {
     let mut poll = Poll::default();
     for node in nodes.iter().filter(|it| !it.me.is_failing) {
         let others = nodes.iter().filter(|it| it.me.id != node.me.id).map(|it| it.me.clone());
         poll.add("10.0.0.1", Status { others: others.collect(), ..node.clone() });
     }
+    poll
+}
+
+fn round(pilot: &mut Pilot, now: u64, nodes: &[Status]) -> (State, Option<Order>) {
+    let poll = poll_of(nodes);
     let me = nodes.iter().find_map(Status::coordinator).expect("slot 0 has an owner").id;
     let mut decision = pilot.decide(Millis(now), me, &poll, TIMEOUTS);
     (decision.verdict.state, decision.order.or(decision.repairs.pop()))
@@ -315,6 +320,55 @@ fn first_replicas_leave_no_shard_in_one_zone_in_any_order_of_arrival() {
             (nodes[new].me.primary, nodes[new].me.is_replica) = (Some(primary.me.id), true);
         }
     }
+}
+
+/// Two equal shards. Each letter of `zones` is the zone of one node, and `-` is no zone. The first
+/// two nodes are the primaries, and the others are their replicas in turn.
+fn two_shards(zones: &str) -> Vec<Status> {
+    let mut nodes = nodes(2, zones.len() as u16 / 2 - 1);
+    nodes[0].me.slots = vec![(0, 8191)];
+    nodes[1].me.slots = vec![(8192, 16383)];
+    for (at, zone) in zones.chars().enumerate() {
+        let primary = (at >= 2).then(|| nodes[at % 2].me.id);
+        let node = &mut nodes[at].me;
+        node.primary = primary;
+        node.is_replica = primary.is_some();
+        node.zone = zone.to_string().replace('-', "");
+    }
+    nodes
+}
+
+/// The coordinator's reason for the state `ok`.
+#[track_caller]
+fn reason_for_ok(nodes: &[Status]) -> String {
+    let decision = Pilot::default().decide(Millis(1), nodes[0].me.id, &poll_of(nodes), TIMEOUTS);
+    assert_eq!(decision.verdict.state, State::Ok, "{}", decision.verdict.reason);
+    decision.verdict.reason
+}
+
+#[test]
+fn reason_names_a_shard_in_one_zone_if_every_node_declares_a_zone() {
+    let shape = "the cluster has its desired shape";
+    for zones in ["abba", "ababba", "aa", "aaa-", "----"] {
+        assert_eq!(reason_for_ok(&two_shards(zones)), shape, "{zones}");
+    }
+    for (zones, primary, zone) in [("aaaa", 0, "a"), ("abcb", 1, "b"), ("ababcb", 1, "b")] {
+        let warning = format!("node-{primary} and all its replicas are in zone {zone}");
+        assert_eq!(reason_for_ok(&two_shards(zones)), format!("{shape} (but {warning})"));
+    }
+}
+
+#[test]
+fn reason_of_a_cache_in_one_zone_has_both_warnings() {
+    let mut nodes = two_shards("aaaa");
+    for node in &mut nodes {
+        node.local.gives_up_lost = true;
+    }
+    assert_eq!(
+        reason_for_ok(&nodes),
+        "the cluster has its desired shape (but the loss of zone a would stop the cache, and \
+         node-0 and all its replicas are in zone a)"
+    );
 }
 
 #[test]

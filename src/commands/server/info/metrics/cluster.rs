@@ -44,8 +44,11 @@ pub(super) fn write(out: &mut Exposition, view: &ClusterView, migrations: Option
     let role = if view.node(view.me).is_replica { "slave" } else { "master" };
     let node = text(Topic::MyId);
     let shard = text(Topic::MyShardId);
-    let mut family = out.family("cluster_node_info", Kind::Gauge, "This node's ID and shard.");
-    family.sample(&[("node_id", &node), ("shard_id", &shard), ("role", role)], true);
+    let zone = view.node(view.me).announcement.zone.as_str();
+    out.family("cluster_node_info", Kind::Gauge, "This node's ID, shard and zone.").sample(
+        &[("node_id", &node), ("shard_id", &shard), ("role", role), ("availability_zone", zone)],
+        true,
+    );
     let owned = Slot::all().filter(|&slot| view.is_mine(slot)).count();
     out.gauge("cluster_my_slots", "Slots that this node owns.", owned);
     let failed = view.nodes.iter().filter(|node| node.failed).count();
