@@ -29,7 +29,7 @@ jobs:
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
     runs-on: ${{ matrix.runner }}
     # The program needs the glibc that it was built with, or a newer one.
-    container: rust:1-bookworm
+    container: rust:1.95.0-bookworm
     steps:
       - *checkout
       # The container's user does not own the checkout.

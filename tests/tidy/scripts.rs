@@ -1,5 +1,5 @@
-//! Tests of `scripts/bench`, `scripts/test` and `scripts/check-selections` that start no server.
-//! They are written in Python, like the scripts.
+//! Tests of `scripts/bench`, `scripts/test`, `scripts/check-selections` and the `Dockerfile` that
+//! start no server. They are written in Python, like the scripts.
 
 use std::process::Command;
 
@@ -29,4 +29,9 @@ fn test_runner_reports_every_failure_skip_and_retry() {
 #[test]
 fn command_that_selects_a_missing_suite_test_or_step_is_found() {
     run_python("tests/tidy/selections_test.py");
+}
+
+#[test]
+fn dockerfile_copies_what_the_build_needs_and_pins_the_compiler() {
+    run_python("tests/tidy/image_test.py");
 }
