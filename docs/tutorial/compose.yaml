@@ -2,7 +2,7 @@
 name: redpoll-tutorial
 
 x-node: &node
-  image: redpoll
+  image: redpoll:tutorial
   pull_policy: never
   volumes: [".:/tutorial:ro"]
   # The name `cache` resolves to all running nodes.

@@ -16,6 +16,9 @@ ROOT = HERE.parents[2]
 CONTAINERS = Path("containers").resolve()
 SETUP = """
 set -euo pipefail
+# The strictest usual umask, which also applied when the files were checked out.
+umask 077
+chmod -R go= docs configs
 ip link add compose address 02:00:00:00:00:01 type bridge
 ip address add 192.0.2.1/24 dev compose
 ip link set compose up
