@@ -71,6 +71,17 @@ pub(super) enum Event<'a> {
     Revoked,
 }
 
+/// The purpose of a CLIENT TRACKING that the router sends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum TrackingRequest {
+    /// Turns tracking on with the client's options. The node may have them already, because the
+    /// router repeats this request behind each fence.
+    Start,
+    /// Replaces the options that the node may have.
+    Change,
+    Stop,
+}
+
 /// A reply that is expected from the node.
 #[derive(Debug)]
 enum Awaited {
@@ -81,9 +92,7 @@ enum Awaited {
     /// The reply to PEER ACKS, which older nodes reject.
     Acks,
     /// The reply to the router's CLIENT TRACKING.
-    Tracking {
-        is_on: bool,
-    },
+    Tracking(TrackingRequest),
     /// The reply to a request that restores subscriptions.
     Resubscription,
     /// The reply to PEER REVOKE. Only another process than the one that named the trunks rejects
@@ -188,16 +197,26 @@ impl<T: Default> Link<T> {
     /// Sends an encoded CLIENT TRACKING. If the node refuses it, the fence also stops the requests
     /// behind it.
     #[cold]
-    pub(super) fn track(&mut self, request: &[u8], is_on: bool) {
+    pub(super) fn track(&mut self, request: &[u8], purpose: TrackingRequest) {
         self.resume();
         self.out.raw(request);
-        self.awaited.push_back(Awaited::Tracking { is_on });
-        self.remote.will_track = is_on;
+        self.awaited.push_back(Awaited::Tracking(purpose));
+        self.remote.will_track = purpose != TrackingRequest::Stop;
+    }
+
+    /// Whether the node tracks for the client, or a request in flight could make it do so.
+    pub(super) fn may_track(&self) -> bool {
+        self.remote.tracks || self.awaited.iter().any(|it| matches!(it, Awaited::Tracking(_)))
     }
 
     #[cold]
-    fn on_tracking_reply(&mut self, is_on: bool, frame: &[u8]) -> Option<Event<'static>> {
+    fn on_tracking_reply(
+        &mut self,
+        purpose: TrackingRequest,
+        frame: &[u8],
+    ) -> Option<Event<'static>> {
         if frame[0] == b'+' {
+            let is_on = purpose != TrackingRequest::Stop;
             let has_tracked = std::mem::replace(&mut self.remote.tracks, is_on);
             return (is_on && !has_tracked).then_some(Event::TrackingBegan);
         }
@@ -206,7 +225,8 @@ impl<T: Default> Link<T> {
         if frame[0] == REFUSAL && has_parts && self.failure.is_empty() {
             self.failure = frame.to_vec();
         }
-        (self.remote.tracks || (frame[0] != REFUSAL && has_parts)).then_some(Event::StateFailed)
+        let has_old_options = self.remote.tracks && purpose != TrackingRequest::Start;
+        (has_old_options || (frame[0] != REFUSAL && has_parts)).then_some(Event::StateFailed)
     }
 
     /// Whether the node has yet to answer a part that the router has given up.
@@ -424,7 +444,7 @@ impl<T: Default> Link<T> {
             (Awaited::Queued, b'-' | REFUSAL) if self.failure.is_empty() => {
                 self.failure = frame.to_vec();
             }
-            (Awaited::Tracking { is_on }, _) => return Ok(self.on_tracking_reply(is_on, frame)),
+            (Awaited::Tracking(purpose), _) => return Ok(self.on_tracking_reply(purpose, frame)),
             (Awaited::Resubscription, _) => return Ok(self.on_resubscription_reply(frame)),
             (Awaited::Revocation, _) => return Ok(Some(Event::Revoked)),
             (Awaited::Late(_), _) => self.failure.clear(),

@@ -85,6 +85,8 @@ pub(super) struct Situation {
     pub first_unsent: usize,
     /// The longest wait for the part's node.
     pub timeout: Millis,
+    /// The part has left a node for which it had waited, so it tries each further node once.
+    pub has_moved: bool,
     pub is_blocking: bool,
 }
 
@@ -131,7 +133,7 @@ impl Retry {
         situation: &Situation,
         is_too_old: impl FnOnce(Option<NodeId>) -> bool,
     ) -> Decision {
-        let &Situation { now, first_unsent: part, timeout, is_blocking } = situation;
+        let &Situation { now, first_unsent: part, timeout, has_moved, is_blocking } = situation;
         let Some((_, refusal)) = self.refused.take().filter(|refused| refused.0 == part) else {
             self.waiting = None;
             self.window = self.window.saturating_mul(2).max(1);
@@ -146,7 +148,7 @@ impl Retry {
             let has_remedy = matches!(refusal.cause, Cause::Redirect(_) | Cause::Removable);
             if !has_remedy || *refusals > IMMEDIATE_MAX {
                 let is_hopeless = matches!(refusal.cause, Cause::Outage(node) if is_too_old(node));
-                if is_hopeless || now.since(*since) >= timeout {
+                if is_hopeless || (has_moved && !has_remedy) || now.since(*since) >= timeout {
                     self.waiting = None;
                     return Decision::TimeOut(refusal);
                 }

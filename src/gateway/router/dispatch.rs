@@ -209,10 +209,9 @@ impl<T: Transport> Router<T> {
             range.end = self.round.parts.len();
         }
         let now = cx.now;
-        // A part that has moved has had its wait, so it tries each further node once.
         let has_moved = !self.round.passed_over.is_empty()
             && self.round.parts[first_unsent].target == Target::Any;
-        let timeout = if has_moved { Millis::ZERO } else { cx.settings.gateway_timeout };
+        let timeout = cx.settings.gateway_timeout;
         let is_blocking = self.is_blocked();
         // After slots have moved, the part may have another node than the one that is out.
         let is_current = self.attempt_version == self.layout.slots_version;
@@ -220,7 +219,8 @@ impl<T: Transport> Router<T> {
             |node| is_current && self.outages.borrow().is_over_time(node, cx.settings, now);
         let retry = self.retry.get_or_insert_with(|| Box::new(Retry::new(began)));
         let stats = &cx.server.stats.gateway;
-        match retry.decide(&Situation { now, first_unsent, timeout, is_blocking }, is_too_old) {
+        let situation = Situation { now, first_unsent, timeout, has_moved, is_blocking };
+        match retry.decide(&situation, is_too_old) {
             Decision::Pause => return false,
             Decision::Send(count, redirect) => {
                 stats.retries.fetch_add(1, Ordering::Relaxed);

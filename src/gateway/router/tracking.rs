@@ -8,6 +8,7 @@ use super::restore::Remainder;
 use super::{Closure, HOME, Router, Transport};
 use crate::base::NodeId;
 use crate::gateway::effect::Effect;
+use crate::gateway::link::TrackingRequest;
 use crate::gateway::plan::OK;
 use crate::gateway::pushes::{self, INVALIDATE_ALL};
 use crate::gateway::reply::Reply;
@@ -36,10 +37,11 @@ impl<T: Transport> Router<T> {
         let Options { mode, recipient, accepted_by, .. } = *options;
         let is_on = mode != Mode::Off;
         let request = options.request();
+        let purpose = if is_on { TrackingRequest::Change } else { TrackingRequest::Stop };
         for (at, link) in self.links.iter_mut().enumerate() {
-            let is_concerned = if at == HOME { !is_on } else { link.remote.will_track };
+            let is_concerned = if at == HOME { !is_on } else { link.may_track() };
             if is_concerned && Some(link.node) != accepted_by {
-                link.track(&request, is_on);
+                link.track(&request, purpose);
             }
         }
         if let Some(earlier) = self.modes.tracking.take() {
@@ -100,7 +102,7 @@ impl<T: Transport> Router<T> {
             link.remote.tracks = true;
             link.remote.will_track = true;
         } else {
-            link.track(&options.request(), true);
+            link.track(&options.request(), TrackingRequest::Start);
         }
     }
 

@@ -58,6 +58,13 @@ fn pushes_behind_a_measured_read_reach_the_client() {
 }
 
 #[test]
+fn fences_of_refused_subscriptions_fail_neither_tracking_nor_a_message() {
+    for seed in [687_194_767_828, 687_194_777_288, 687_194_780_174] {
+        run(seed..seed + 1, CONTAINED);
+    }
+}
+
+#[test]
 fn each_flaw_is_found_by_its_checker() {
     let fixture = fixture();
     // A rare flaw names a seed that shows it, so that the search is short.
