@@ -64,6 +64,32 @@ fn primary_that_shuts_down_has_the_keys_of_an_unlinked_replica_deleted() {
 
 #[test]
 #[ignore = "slow"]
+fn shutdown_without_a_wait_has_a_replica_emptied_only_if_it_is_behind() {
+    for (is_behind, expected) in [(false, "new"), (true, "null")] {
+        let mut fleet = Fleet::formed(3, 1, CACHE);
+        let shard = fleet.shards().remove(1);
+        let key = replicated_key(&fleet.nodes[shard[0]]);
+        if is_behind {
+            fleet.nodes[shard[1]].client().check("CLIENT PAUSE 60000 WRITE => +OK");
+        }
+        let primary = &mut fleet.nodes[shard[0]];
+        primary.client().check("CONFIG SET shutdown-on-sigterm now => +OK");
+        primary.client().check(&format!("SET {key} new => +OK"));
+        primary.stop();
+        let replica = &fleet.nodes[shard[1]];
+        if is_behind {
+            eventually("the replica is empty", || {
+                replica.client().run("DBSIZE").to_string() == "0"
+            });
+            replica.client().check("CLIENT UNPAUSE => +OK");
+        }
+        eventually("the replica serves", || serves(replica, key));
+        replica.client().check(&format!("GET {key} => {expected}"));
+    }
+}
+
+#[test]
+#[ignore = "slow"]
 fn empty_replica_serves_while_its_primary_stays_away() {
     let mut fleet = Fleet::formed(3, 1, CACHE);
     let shard = fleet.shards().remove(0);

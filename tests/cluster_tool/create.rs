@@ -1,11 +1,14 @@
 //! `create` with unsuitable nodes, after an interruption, and with a bus port that opens late.
 
+use std::io::Read;
 use std::net::TcpListener;
 use std::process::Stdio;
 
 use support::Kind::Redpoll;
+
 use support::{TestCluster, TestServer, eventually, expect_ok, set_node_timeout};
 
+use crate::cluster_tool::members::replication;
 use crate::cluster_tool::{address, command, done, run};
 
 fn create(nodes: &[String]) -> Vec<&str> {
@@ -29,6 +32,32 @@ fn create_names_every_refused_node_and_resumes_only_its_own_plan() {
     expect_ok(&cluster.nodes[1], "CLUSTER ADDSLOTS 10922");
     done(&create(&nodes));
     cluster.wait_until_up();
+    let repeated = run(&create(&nodes));
+    assert!(repeated.code == 1 && !repeated.err.contains("RESET"), "{repeated:?}");
+}
+
+#[test]
+#[ignore = "slow"]
+fn create_resumes_during_the_first_sync() {
+    let cluster = TestCluster::unjoined(&[Redpoll; 6]);
+    let set_delay = |seconds| {
+        let command = format!("CONFIG SET repl-diskless-sync-delay {seconds}");
+        cluster.nodes.iter().for_each(|node| expect_ok(node, &command));
+    };
+    set_delay(600);
+    let nodes = cluster.addresses();
+    let args = [create(&nodes), vec!["--replicas", "1"]].concat();
+    let mut tool = command(&args).stdout(Stdio::null()).spawn().expect("the program");
+    let is_replica = |node: &&TestServer| replication(node, "role") == "slave";
+    eventually("the replicas wait", || cluster.nodes.iter().filter(is_replica).count() == 3);
+    cluster.wait_until_up();
+    tool.kill().and_then(|()| tool.wait()).expect("our own child");
+
+    let mut tool = command(&args).stdout(Stdio::piped()).spawn().expect("the program");
+    let mut plan = tool.stdout.take().expect("a pipe");
+    plan.read_exact(&mut [0]).expect("the tool accepts the nodes, and prints its plan");
+    set_delay(0);
+    assert!(tool.wait().expect("our own child").success());
 }
 
 #[test]

@@ -5,6 +5,7 @@ use std::process::{Command, Stdio};
 use std::sync::atomic::AtomicBool;
 
 use support::Kind::{Redis, Redis88, Redpoll, Valkey91};
+use support::shards::info_number;
 use support::{
     Kind, StopOnDrop, TestCluster, TestServer, Value, eventually, expect_ok, set_node_timeout,
 };
@@ -279,4 +280,38 @@ fn stream_with_an_element_of_16378_bytes_is_moved_safely_or_refused() {
         assert!(owner.client().run("XRANGE {b} - +") == entries, "{from:?} to {to:?}");
         done(&["check", &entry]);
     }
+}
+
+#[test]
+#[ignore = "slow"]
+fn stream_is_not_moved_to_a_node_whose_replica_would_crash() {
+    if !Redis88.is_installed() {
+        return;
+    }
+    let cluster = cluster_with_ambiguous_stream(Redpoll);
+    let spare = TestCluster::unjoined(&[Redis, Redis88]);
+    let (entry, name) = (address(&cluster.nodes[0]), address(&spare.nodes[0]));
+    done(&["add-node", &name, &entry]);
+    done(&["reshard", &entry, "--to", &name, "--range", "1", "--yes"]);
+    let replica = address(&spare.nodes[1]);
+    done(&["add-node", &replica, &entry, "--replica-of", &spare.nodes[0].id()]);
+    let moved = run(&["reshard", &entry, "--to", &name, "--range", "3300", "--yes"]);
+    assert!(moved.code == 1 && moved.err.contains(&format!("crash {replica}")), "{moved:?}");
+}
+
+#[test]
+#[ignore = "slow"]
+fn redis_replica_that_refuses_setslot_causes_no_warning() {
+    if !Redis88.is_installed() {
+        return;
+    }
+    let cluster = TestCluster::start(2);
+    let spare = TestCluster::unjoined(&[Redis88]);
+    let (entry, replica) = (address(&cluster.nodes[0]), &spare.nodes[0]);
+    done(&["add-node", &address(replica), &entry, "--replica-of", &cluster.nodes[0].id()]);
+    let options = ["--range", "1", "--protocol", "classic", "--yes"];
+    done(&[&["reshard", &entry, "--to", &address(&cluster.nodes[1])], &options[..]].concat());
+    eventually("the replica has refused", || info_number(replica, "unexpected_error_replies") > 0);
+    let checked = run(&["check", &entry]);
+    assert!(checked.code == 0 && !checked.out.contains("has failed to run"), "{checked:?}");
 }

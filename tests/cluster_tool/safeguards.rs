@@ -180,6 +180,7 @@ fn restarted_replica_of_a_lost_primary_is_promoted_with_its_snapshot() {
     let replica = &mut spare.nodes[0];
     expect_ok(&cluster.nodes[0], "SET {b} kept");
     expect_ok(replica, "SAVE");
+    let term = replication(replica, "shard_term");
     replica.kill();
     cluster.nodes[0].kill();
     replica.restart();
@@ -188,6 +189,8 @@ fn restarted_replica_of_a_lost_primary_is_promoted_with_its_snapshot() {
         run.code == 4 && run.out.contains("WITHOUT a quorum")
     });
     assert!(replication(replica, "shard_remedy").contains("CLUSTER FAILOVER GIVE-UP-DATA"));
+    assert_eq!(replication(replica, "shard_whole"), "0");
+    assert_eq!(replication(replica, "shard_log_term"), term);
     done(&["fix", &entry, "--give-up-lost", "--yes"]);
     eventually("the replica serves the key", || {
         replica.client().run("GET {b}").to_string().contains("kept")

@@ -113,7 +113,7 @@ impl<'a> Outage<'a> {
         self.inventory.poll.all().filter(|it| it.me.primary == Some(self.shard.primary.entry.id))
     }
 
-    /// Whether the primary has shut down without reaching a replica, or the replica's data was
+    /// Whether the primary has shut down before a replica had caught up, or the replica's data was
     /// already too old for an election when another node last heard from the primary. Without such
     /// a witness, the primary may have taken writes until now.
     fn is_outdated(&self, replica: &Status) -> bool {

@@ -59,7 +59,7 @@ pub struct Entry {
     pub is_connected: bool,
     /// Milliseconds since the node's last frame, if the reporting process has heard from it.
     pub silent_for: Option<u64>,
-    /// The node is a replica whose primary has shut down without reaching it.
+    /// The node is a replica whose primary has shut down before it had caught up.
     pub is_outdated: bool,
 }
 

@@ -17,6 +17,8 @@ pub struct Dataset {
     /// On a replica: the time since it last received a byte from a primary of its shard, or noticed
     /// the end of that link. It is [`Millis::MAX`] if the data did not come from one.
     pub age: Millis,
+    /// When `age` was reported, the primary's header on the bus had a higher offset than this node.
+    pub is_behind: bool,
     /// The offset and the time of the stream's latest progress. Unlike `age`, it ignores a link's
     /// timeout, and bytes that have waited for a paused process. Neither makes the data any newer.
     progress: Option<(u64, Millis)>,
@@ -72,12 +74,12 @@ impl Context {
 
     /// Whether this replica's primary has been silent for a node timeout, although the link may
     /// still be open. An idle primary sends only a periodic PING on that link. So the bus must
-    /// confirm the silence, unless that PING is overdue too.
+    /// show that the primary is failing or has sent more, unless that PING is overdue too.
     pub fn is_primary_silent(&self) -> bool {
         let Some(primary) = self.table.me().primary.and_then(|id| self.table.get(id)) else {
             return false;
         };
-        let idle_time = match primary.has(NodeFlags::FAILING) {
+        let idle_time = match primary.has(NodeFlags::FAILING) || self.dataset.is_behind {
             true => Millis::ZERO,
             false => self.settings.repl_ping_replica_period,
         };

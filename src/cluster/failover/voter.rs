@@ -33,7 +33,7 @@ pub enum Refusal {
     /// Its primary is not marked FAIL, and the request is not forced.
     #[error("the candidate's primary is up")]
     PrimaryIsFine,
-    /// The candidate's primary has shut down without reaching it.
+    /// The candidate's primary has shut down before it had caught up.
     #[error("the candidate's keys are outdated")]
     KeysOutdated,
     /// This node granted another node a lease for those slots, which has not expired.

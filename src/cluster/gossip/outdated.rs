@@ -1,4 +1,4 @@
-//! Outdated replicas: those that a cache's primary no longer reaches when it shuts down.
+//! Outdated replicas: those that lack the last writes of a cache's primary when it shuts down.
 //!
 //! The primary takes its keys with it, so such a replica would bring back overwritten values. The
 //! primary therefore names the replica to all nodes, in a FAIL message with the OUTDATED flag.
@@ -14,18 +14,18 @@ use crate::cluster::frame::{Body, MessageFlags, NodeFlags};
 use crate::cluster::topology::Node;
 
 impl Bus {
-    /// Reports this primary's replicas as outdated, except the `responsive` ones. Returns whether
+    /// Reports this primary's replicas as outdated, except the `current` ones. Returns whether
     /// there was any. A ping follows the reports, so its answer confirms them.
-    pub fn report_outdated_replicas(&mut self, cx: &mut Context, responsive: &[NodeId]) -> bool {
-        let is_silent =
-            |node: &&Node| may_report(cx, cx.table.me(), node) && !responsive.contains(&node.id);
-        let silent: Vec<NodeId> = cx.table.iter().filter(is_silent).map(|node| node.id).collect();
-        if silent.is_empty() {
+    pub fn report_outdated_replicas(&mut self, cx: &mut Context, current: &[NodeId]) -> bool {
+        let lags =
+            |node: &&Node| may_report(cx, cx.table.me(), node) && !current.contains(&node.id);
+        let lagging: Vec<NodeId> = cx.table.iter().filter(lags).map(|node| node.id).collect();
+        if lagging.is_empty() {
             return false;
         }
-        for id in silent {
+        for id in lagging {
             let addr = cx.table.addr(id);
-            warn!(replica = %id, %addr, "replica is silent at shutdown: its keys are outdated");
+            warn!(replica = %id, %addr, "replica is behind at shutdown: its keys are outdated");
             self.send_to_all(cx, |_| true, Body::Fail(id), MessageFlags::OUTDATED);
         }
         for id in cx.table.ids() {

@@ -27,16 +27,16 @@ impl Machine {
     }
 
     /// On a cache's primary that is about to exit: reports its replicas as outdated, except the
-    /// `responsive` ones. Returns whether there was any. The driver then waits briefly for
+    /// `current` ones. Returns whether there was any. The driver then waits briefly for
     /// [`Machine::have_peers_answered`].
     pub fn report_outdated_replicas(
         &mut self,
         now: Millis,
-        responsive: &[NodeId],
+        current: &[NodeId],
         out: &mut Vec<Action>,
     ) -> bool {
         self.begin(now);
-        let is_reported = self.bus.report_outdated_replicas(&mut self.cx, responsive);
+        let is_reported = self.bus.report_outdated_replicas(&mut self.cx, current);
         self.finish(out);
         is_reported
     }

@@ -255,6 +255,8 @@ impl Machine {
             self.cx.dataset.discount(offset);
         }
         self.cx.dataset.record(self.cx.now, offset, data_age, self.cx.settings.node_timeout);
+        let primary = self.cx.table.me().primary.and_then(|id| self.cx.table.get(id));
+        self.cx.dataset.is_behind = primary.is_some_and(|it| it.gossip.replication_offset > offset);
         // In a cache, 0 tells a restarted primary that this replica is empty. But a full sync from
         // an idle primary can end at that offset.
         let offset = offset.max((self.cx.settings.gives_up_lost && self.has_synced()).into());

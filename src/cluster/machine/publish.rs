@@ -180,7 +180,7 @@ impl Machine {
         self.cx.is_primary_silent()
     }
 
-    /// Whether the primary of that replica has shut down without reaching it.
+    /// Whether the primary of that replica has shut down before the replica had caught up.
     pub(in crate::cluster) fn is_outdated(&self, replica: &Node) -> bool {
         outdated::is_outdated(&self.cx, replica)
     }

@@ -11,9 +11,6 @@ use crate::server::process::side_thread;
 use crate::state::Server;
 use crate::state::conditions::Condition;
 
-/// The shortest silence of a replica that counts. A replica acknowledges once a second.
-const SILENCE_MIN: Millis = Millis(2000);
-
 impl Bus {
     /// Whether this node is a primary that owns slots.
     pub(in crate::server) fn serves_slots(&self) -> bool {
@@ -39,19 +36,16 @@ impl Bus {
         step == Step::Done
     }
 
-    /// On a cache's primary: reports the replicas that have no link, or have been silent on it for
-    /// a node timeout. Returns whether there was any.
-    pub(in crate::server) fn report_outdated_replicas(&mut self, now: Millis) -> bool {
+    /// On a cache's primary: reports the replicas that have no link, or have not acknowledged the
+    /// offset `goal`. Returns whether there was any.
+    pub(in crate::server) fn report_outdated_replicas(&mut self, now: Millis, goal: u64) -> bool {
         let Some(server) = self.server.clone() else { return false };
-        let timeout = server.settings().cluster_node_timeout.max(SILENCE_MIN);
-        let is_responsive =
-            |it: &&Replica| it.phase == Phase::Online && !it.has_timed_out(now, timeout);
+        let is_current = |it: &&Replica| it.phase == Phase::Online && it.acknowledged >= goal;
         let role = server.replication.lock();
-        let responsive: Vec<NodeId> =
-            role.replicas.values().filter(is_responsive).filter_map(|it| it.node).collect();
+        let current: Vec<NodeId> =
+            role.replicas.values().filter(is_current).filter_map(|it| it.node).collect();
         drop(role);
-        let is_reported =
-            self.machine.report_outdated_replicas(now, &responsive, &mut self.actions);
+        let is_reported = self.machine.report_outdated_replicas(now, &current, &mut self.actions);
         self.perform();
         is_reported
     }

@@ -31,6 +31,9 @@ use crate::state::{Mail, Server};
 const SHUTDOWN_FAILED: CmdError = CmdError::text("ERR Errors trying to SHUTDOWN. Check logs.");
 const GATEWAYS_WAIT_MAX: Millis = Millis(2000);
 const PEERS_WAIT_MAX: Millis = Millis(2000);
+/// The time that a cache's replicas get to acknowledge the final offset, even in a SHUTDOWN NOW.
+/// Without it, healthy replicas would be reported as outdated.
+const CACHE_REPLICAS_WAIT_MIN: Millis = Millis(1000);
 
 /// What a shutdown waits for, in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -184,7 +187,9 @@ impl ControlLoop {
             return true;
         }
         let server = &self.server;
-        let deadline = now + replica_timeout(server, ending.options);
+        let is_cache = serves_slots && server.settings().gives_up_lost();
+        let wait_min = if is_cache { CACHE_REPLICAS_WAIT_MIN } else { Millis::ZERO };
+        let deadline = now + replica_timeout(server, ending.options).max(wait_min);
         ending.stage = Stage::Replicas { deadline };
         ending.began = now;
         ending.goal.store(server.log.end(), Ordering::Relaxed);
@@ -201,8 +206,10 @@ impl ControlLoop {
 
     /// Stops waiting for replicas; false if the process is to end now.
     fn leave_replicas(&mut self, now: Millis) -> bool {
-        let is_reported = self.bus.as_mut().is_some_and(|bus| bus.report_outdated_replicas(now));
-        if let Some(ending) = self.ending.as_mut().filter(|_| is_reported) {
+        let Some(ending) = &mut self.ending else { return true };
+        // The goal is still unknown if a long script is running.
+        let goal = ending.goal.load(Ordering::Relaxed).min(self.server.log.end());
+        if self.bus.as_mut().is_some_and(|bus| bus.report_outdated_replicas(now, goal)) {
             ending.stage = Stage::Peers { reported_at: now };
             return true;
         }

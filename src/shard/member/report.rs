@@ -12,7 +12,8 @@ use crate::shard::{Group, JointMembership, MemberStatus, Problem, Term};
 pub struct Report {
     /// The highest term that the member has led, replicated from, campaigned in or voted in.
     pub term: Option<Term>,
-    /// The last term in the member's log. `None` if the origin of its data is unknown.
+    /// The last term in the member's log, or in the file that a recovering member has loaded.
+    /// `None` if the origin of its data is unknown.
     pub log_term: Option<Term>,
     /// The state of the durability guarantee: `kept`, `starting`, `acknowledged`, `waiting` or
     /// `ending`.
@@ -97,11 +98,12 @@ impl Member {
             }
             _ => "kept",
         };
+        let loaded_entry = self.marks.unconfirmed().and_then(|state| state.entry.as_ref());
         Some(Report {
             problem: self.problem(guarantee, waiting_for.as_deref()),
             group: self.hard_state.group.current.and_then(Group::active),
             term: self.hard_state.voted_term,
-            log_term: self.entry.as_ref().map(|entry| entry.term),
+            log_term: self.entry.as_ref().or(loaded_entry).map(|entry| entry.term),
             guarantee,
             is_intact: self.is_intact,
             members: list.members.into_iter().collect(),

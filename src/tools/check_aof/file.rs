@@ -132,10 +132,15 @@ impl Checker<'_> {
             last_read = at + args.last().map_or(0, |last| last.start) as u64;
             let name_at = at + args[0].start as u64;
             let token = item.name().unwrap_or_default().to_ascii_uppercase();
-            if token == b"SELECT" {
-                let db = arg(1).and_then(parse_i64).and_then(|db| u8::try_from(db).ok());
-                self.highest_db = self.highest_db.max(db.unwrap_or(0));
-            }
+            let named_databases = match token.as_slice() {
+                b"SELECT" => 1..2,
+                b"SWAPDB" => 1..3,
+                b"MOVE" => 2..3,
+                b"COPY" => 3..args.len(),
+                _ => 0..0,
+            };
+            let named = named_databases.filter_map(|at| u8::try_from(parse_i64(arg(at)?)?).ok());
+            self.highest_db = named.fold(self.highest_db, u8::max);
             let unexpected = match token.as_slice() {
                 b"MULTI" if was_open => Some("MULTI"),
                 b"EXEC" if !was_open => Some("EXEC"),

@@ -168,10 +168,12 @@ fn commands_that_a_node_skips_pass_the_check() {
 #[test]
 fn database_beyond_the_default_gets_a_warning() {
     for (db, warns) in [(15, false), (16, true), (255, true)] {
-        let bytes = commands(&format!("SELECT {db}; SET k v"));
-        let (output, succeeds, _) = run_tool(&[], "", &[("x.aof", &bytes)]);
-        let warning = format!("`databases {}`", db + 1);
-        assert!(succeeds && output.contains(&warning) == warns, "{output}");
+        for command in ["SELECT", "MOVE k", "SWAPDB 0", "COPY k l REPLACE DB"] {
+            let bytes = commands(&format!("SET k v; {command} {db}"));
+            let (output, succeeds, _) = run_tool(&[], "", &[("x.aof", &bytes)]);
+            let warning = format!("`databases {}`", db + 1);
+            assert!(succeeds && output.contains(&warning) == warns, "{command}: {output}");
+        }
     }
 }
 

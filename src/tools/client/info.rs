@@ -33,7 +33,11 @@ impl Info {
     /// # Errors
     /// If the node does not answer or refuses INFO.
     pub fn read(link: &mut Link) -> Result<Info, ToolError> {
-        Ok(Info::of([&link.query(&["INFO"])?, &link.call(&["CLUSTER", "INFO"])?]))
+        let mut info = Info::of([&link.query(&["INFO"])?, &link.call(&["CLUSTER", "INFO"])?]);
+        if info.product().0 == "redis" && info.number("unexpected_error_replies") > 0 {
+            info.0.extend(Info::section(link, "commandstats")?.0);
+        }
+        Ok(info)
     }
 
     /// One section of INFO; empty if the node refuses the command.
@@ -112,6 +116,13 @@ impl Info {
 
     fn keyspace_total(&self, name: &str) -> u64 {
         self.names("db").map(|(field, _)| self.count(field, name)).fold(0, u64::saturating_add)
+    }
+
+    /// The number of replicated commands that have failed, without CLUSTER SETSLOT, which a Redis
+    /// replica refuses without harm to its keys.
+    pub fn failed_replicated_commands(&self) -> u64 {
+        let refused = self.count("cmdstat_cluster|setslot", "failed_calls");
+        self.number("unexpected_error_replies").saturating_sub(refused)
     }
 
     pub fn is_replica(&self) -> bool {

@@ -32,6 +32,8 @@ struct Candidate {
     /// The other lines of its CLUSTER NODES.
     others: Vec<Member>,
     keys: u64,
+    /// It sees its cluster as up, and is in sync if it is a replica.
+    is_up: bool,
     place: Place,
     /// The settings that the plan depends on.
     settings: Named,
@@ -105,24 +107,40 @@ fn suitable_nodes(session: &Session, options: &Options) -> Result<Vec<Candidate>
             Err(error) => errors.push(error),
         }
     }
-    let is_resumed = errors.is_empty()
-        && plan(&candidates, options.replicas).is_ok_and(|plan| is_unfinished(&candidates, &plan));
+    let plan = plan(&candidates, options.replicas).ok().filter(|_| errors.is_empty());
+    let progress = plan.map_or(Progress::None, |plan| progress(&candidates, &plan));
+    if progress == Progress::Complete {
+        let entry = &candidates[0].me.address;
+        return Err(ToolError::Failed(format!(
+            "{entry} is part of a cluster already: these nodes form the planned cluster, and it \
+             is up"
+        )));
+    }
     errors.extend(candidates.iter().filter_map(|node| {
         let is_fresh = node.others.is_empty() && node.me.slots.is_empty();
-        let is_own = is_resumed && node.keys == 0;
+        let is_own = progress == Progress::Unfinished && node.keys == 0;
         new_node::refusal(&node.me.address, !(is_fresh || is_own), node.keys)
     }));
     let error = errors.into_iter().reduce(|all, next| all.after(with_causes(&next)));
     error.map_or(Ok(candidates), Err)
 }
 
-/// Whether the nodes have taken the first steps of `plan`, but not all, and no other steps.
-fn is_unfinished(candidates: &[Candidate], plan: &[Planned]) -> bool {
+/// How far an earlier run has come with the plan.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Progress {
+    /// The nodes have taken none of its steps, or have taken other steps.
+    None,
+    Unfinished,
+    Complete,
+}
+
+fn progress(candidates: &[Candidate], plan: &[Planned]) -> Progress {
     let is_candidate = |seen: &Member| candidates.iter().any(|node| node.me.id == seen.id);
     let mut is_complete = true;
     for shard in plan {
         let primary = candidates[shard.nodes[0]].me.id;
-        for Candidate { me, others, .. } in shard.nodes.iter().map(|node| &candidates[*node]) {
+        for Candidate { me, others, is_up, .. } in shard.nodes.iter().map(|node| &candidates[*node])
+        {
             let has_role = match me.id == primary {
                 true => me.slots == shard.owns,
                 false => me.primary == Some(primary),
@@ -131,26 +149,31 @@ fn is_unfinished(candidates: &[Candidate], plan: &[Planned]) -> bool {
             let mut peers = others.iter().filter(|seen| seen.health != Health::Handshake);
             let linked = peers.clone().filter(|seen| seen.connected).count();
             if !((has_role || has_no_role) && peers.all(is_candidate)) {
-                return false;
+                return Progress::None;
             }
-            is_complete &= has_role && linked + 1 == candidates.len();
+            is_complete &= has_role && *is_up && linked + 1 == candidates.len();
         }
     }
     // The first step assigns the slots of the first shard.
-    !is_complete && plan.first().is_some_and(|it| candidates[it.nodes[0]].me.slots == it.owns)
+    match plan.first().is_some_and(|it| candidates[it.nodes[0]].me.slots == it.owns) {
+        false => Progress::None,
+        true if is_complete => Progress::Complete,
+        true => Progress::Unfinished,
+    }
 }
 
 fn examine(session: &Session, address: &Address) -> Result<Candidate, ToolError> {
     const ZONE: &str = "availability-zone";
     let mut link = session.link_soon(address)?;
-    let (Node { me, others }, keys) = new_node::inspect(&mut link)?;
+    let (Node { me, others }, info) = new_node::inspect(&mut link)?;
     // Ignore errors, because not all of redpoll, Redis and Valkey have these settings.
     let read = |name| status::settings(&mut link, name).unwrap_or_default();
     let mut settings: Named =
         [ZONE, SINGLE_SHARD, SHARD_FAILOVER, ACKS].into_iter().flat_map(read).collect();
     let zone = settings.remove(ZONE);
     let place = Place { zone: zone.unwrap_or_default(), host: address.host.clone() };
-    Ok(Candidate { me, others, keys, place, settings })
+    let is_up = info.text("cluster_state") == "ok" && (!info.is_replica() || info.is_linked());
+    Ok(Candidate { me, others, keys: info.keys(), is_up, place, settings })
 }
 
 fn plan(candidates: &[Candidate], replicas: usize) -> Result<Vec<Planned>, ToolError> {

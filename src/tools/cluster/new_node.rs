@@ -296,7 +296,7 @@ impl Copied {
 /// # Errors
 /// If it is not, or is not in cluster mode.
 fn check_new(link: &mut Link, topology: &Topology) -> Result<Node, ToolError> {
-    let (mut node, keys) = inspect(link)?;
+    let (mut node, info) = inspect(link)?;
     if let Some(known) = topology.node(node.me.id) {
         node.me.address = known.me.address.clone();
         return Ok(node);
@@ -304,14 +304,14 @@ fn check_new(link: &mut Link, topology: &Topology) -> Result<Node, ToolError> {
     let is_foreign =
         |other: &Member| topology.member(other.id).is_none() && other.health != Health::Handshake;
     let is_taken = node.others.iter().any(is_foreign) || !node.me.slots.is_empty();
-    refusal(link.address(), is_taken, keys).map_or(Ok(node), Err)
+    refusal(link.address(), is_taken, info.keys()).map_or(Ok(node), Err)
 }
 
-/// The view of a node that may have been started a moment ago, and its number of keys.
+/// The view of a node that may have been started a moment ago, and its INFO.
 ///
 /// # Errors
 /// If it is not in cluster mode, or is loading a dataset.
-pub(super) fn inspect(link: &mut Link) -> Result<(Node, u64), ToolError> {
+pub(super) fn inspect(link: &mut Link) -> Result<(Node, Info), ToolError> {
     let address = link.address().clone();
     let refuse = |problem: &str| Err(ToolError::Failed(format!("{address} {problem}")));
     // Even an empty node reports loading while it starts, for example until its first AOF exists.
@@ -323,7 +323,7 @@ pub(super) fn inspect(link: &mut Link) -> Result<(Node, u64), ToolError> {
     if is_starting(&info) {
         return refuse("is loading a dataset; a new node must be empty");
     }
-    Ok((discovery::ask(link)?, info.keys()))
+    Ok((discovery::ask(link)?, info))
 }
 
 /// The error for a new node that has keys, or `is_taken` by another cluster.

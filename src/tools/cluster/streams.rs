@@ -8,7 +8,9 @@ use crate::base::{KeyHasher, Rng, Slot};
 use crate::persist::rdb::dump;
 use crate::resp::Value;
 use crate::tools::client::reply::lossy;
-use crate::tools::client::{Address, Argv, Link, ToolError, split_args};
+use crate::tools::client::{
+    Address, Argv, Link, Links, Member, Node, ToolError, discovery, split_args,
+};
 use crate::types::Limits;
 use crate::types::packed::listpack::BackLengths;
 
@@ -70,8 +72,41 @@ impl Receiver {
                 "add that node as a primary instead, and move the slots to it",
             ),
         };
-        let found = if can_convert { None } else { find_ambiguous(source, slots)? };
-        let Some(key) = found else { return Ok(()) };
+        if can_convert { Ok(()) } else { self.refuse_ambiguous(source, slots, remedy) }
+    }
+
+    /// Checks that this server's replicas can read the streams that it receives from `source`.
+    /// Unlike redpoll, Redis and Valkey pass a RESTORE on in the encoding that it arrived in.
+    ///
+    /// # Errors
+    /// If such a stream would crash a replica that answers, or another server does not answer.
+    pub(super) fn check_replicas(
+        &self,
+        links: &mut Links,
+        source: &Address,
+        slots: &[Slot],
+    ) -> Result<(), ToolError> {
+        let Some(sent) = BackLengths::required_by(&self.info) else { return Ok(()) };
+        let Node { me, others } = discovery::ask(links.to(&self.address)?)?;
+        let is_replica = |it: &&Member| it.primary == Some(me.id) && it.connected;
+        for member in others.iter().filter(is_replica) {
+            let Ok(replica) = links.to(&member.address).and_then(Receiver::ask) else { continue };
+            if BackLengths::required_by(&replica.info).is_some_and(|required| required != sent) {
+                let remedy = "give that replica and its primary the same version first";
+                return replica.refuse_ambiguous(links.to(source)?, slots, remedy);
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails if `source` has a stream with an ambiguous element in `slots`.
+    fn refuse_ambiguous(
+        &self,
+        source: &mut Link,
+        slots: &[Slot],
+        remedy: &str,
+    ) -> Result<(), ToolError> {
+        let Some(key) = find_ambiguous(source, slots)? else { return Ok(()) };
         Err(ToolError::Failed(format!(
             "the stream \"{}\" in slot {} of {} has an element of 16,378, 2,097,146 or \
              268,435,450 bytes, whose encoding would crash {}: {remedy}",

@@ -46,8 +46,8 @@ fn notifies_e(fixture: &mut Fixture, offset: u64) -> bool {
 #[test]
 fn only_a_cache_reports_a_silent_replica_and_awaits_the_answers() {
     let nodes = NODES.replace("slave {b} 0 0 2", "slave {a} 0 0 1");
-    let shut_down = |fixture: &mut Fixture, responsive: &[NodeId]| {
-        fixture.machine.report_outdated_replicas(fixture.now, responsive, &mut fixture.actions)
+    let shut_down = |fixture: &mut Fixture, current: &[NodeId]| {
+        fixture.machine.report_outdated_replicas(fixture.now, current, &mut fixture.actions)
     };
     assert!(!shut_down(&mut Fixture::with(&nodes, Settings::default()), &[]));
     let mut fixture = cache(&nodes);
@@ -120,6 +120,12 @@ fn primary_is_silent_after_a_node_timeout_unless_it_is_only_idle() {
     let overdue = TIMEOUT + Settings::default().repl_ping_replica_period;
     assert!(!is_silent(&mut fixture, overdue));
     assert!(is_silent(&mut fixture, overdue + Millis(1)));
+    for (offset, has_sent_more) in [(11, true), (10, false)] {
+        let header = Header { offset, ..fixture.header_of('b') };
+        fixture.receive(header, heartbeat(HeartbeatKind::Ping, vec![]));
+        assert!(!is_silent(&mut fixture, TIMEOUT));
+        assert_eq!(is_silent(&mut fixture, TIMEOUT + Millis(1)), has_sent_more);
+    }
     fixture.advance_clock(Millis(2000), "cde");
     assert!(!is_silent(&mut fixture, TIMEOUT));
     assert!(is_silent(&mut fixture, TIMEOUT + Millis(1)));

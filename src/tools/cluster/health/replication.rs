@@ -357,7 +357,7 @@ impl Cluster<'_> {
 /// predate the last full sync.
 fn divergence(me: &Member, own: &Info, primary: &Info) -> Option<Finding> {
     let name = &me.address;
-    let failed = own.number("unexpected_error_replies");
+    let failed = own.failed_replicated_commands();
     let missing = match own.offset() == primary.offset() {
         true => primary.persistent_keys().saturating_sub(own.persistent_keys()),
         false => 0,

@@ -103,7 +103,8 @@ impl KeyMover<'_> {
         slots: &[Slot],
     ) -> Result<(), ToolError> {
         let receiver = Receiver::ask(self.links.to(to)?)?;
-        receiver.check(self.links.to(from)?, slots, Transfer::Migrate)
+        receiver.check(self.links.to(from)?, slots, Transfer::Migrate)?;
+        receiver.check_replicas(self.links, from, slots)
     }
 
     /// Pipelines commands. Each must succeed, or fail with one of the expected errors.
