@@ -52,6 +52,7 @@ fn create_resumes_during_the_first_sync() {
     eventually("the replicas wait", || cluster.nodes.iter().filter(is_replica).count() == 3);
     cluster.wait_until_up();
     tool.kill().and_then(|()| tool.wait()).expect("our own child");
+    expect_ok(&cluster.nodes[0], "SET {b} written-meanwhile");
 
     let mut tool = command(&args).stdout(Stdio::piped()).spawn().expect("the program");
     let mut plan = tool.stdout.take().expect("a pipe");

@@ -296,7 +296,26 @@ fn stream_is_not_moved_to_a_node_whose_replica_would_crash() {
     let replica = address(&spare.nodes[1]);
     done(&["add-node", &replica, &entry, "--replica-of", &spare.nodes[0].id()]);
     let moved = run(&["reshard", &entry, "--to", &name, "--range", "3300", "--yes"]);
-    assert!(moved.code == 1 && moved.err.contains(&format!("crash {replica}")), "{moved:?}");
+    assert!(moved.code == 1 && moved.err.contains("could crash a replica"), "{moved:?}");
+}
+
+#[test]
+#[ignore = "slow"]
+fn list_with_an_element_of_16378_bytes_is_not_moved_between_peers_that_disagree() {
+    if !Redis88.is_installed() {
+        return;
+    }
+    let cluster = TestCluster::of(&[Redis, Redis88]);
+    let (entry, name) = (address(&cluster.nodes[0]), address(&cluster.nodes[1]));
+    for (key, slot, size, code) in [("{06S}", "0", 16_377, 0), ("{b}", "3300", 16_378, 1)] {
+        let push = format!("RPUSH {key} a {} b => 3", "x".repeat(size));
+        cluster.nodes[0].client().check(&push);
+        let moved = run(&["reshard", &entry, "--to", &name, "--range", slot, "--yes"]);
+        assert!(
+            moved.code == code && moved.err.contains("would crash") == (code == 1),
+            "{moved:?}"
+        );
+    }
 }
 
 #[test]

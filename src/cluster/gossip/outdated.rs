@@ -3,7 +3,8 @@
 //! The primary takes its keys with it, so such a replica would bring back overwritten values. The
 //! primary therefore names the replica to all nodes, in a FAIL message with the OUTDATED flag.
 //! Those nodes deny the replica their votes, and answer each of its frames with that message, until
-//! it has deleted its keys. The marks are not saved, and end once the shard serves again.
+//! it has deleted its keys. The marks end once the shard serves again. They are not saved, so each
+//! node repeats them on a new link, for a peer that has restarted.
 
 use tracing::{info, warn};
 
@@ -36,8 +37,11 @@ impl Bus {
 
     /// Handles the report of `sender` that the node `id` is outdated.
     pub fn on_outdated_report(&mut self, cx: &mut Context, sender: NodeId, id: NodeId) {
-        let nodes = cx.table.get(sender).zip(cx.table.get(id));
-        if !nodes.is_some_and(|(primary, replica)| may_report(cx, primary, replica)) {
+        let Some(replica) = cx.table.get(id) else { return };
+        let is_reportable = cx.table.iter().any(|primary| may_report(cx, primary, replica));
+        let is_by_primary = cx.table.get(sender).is_some_and(|it| may_report(cx, it, replica));
+        // A repeated report does not extend the mark.
+        if !is_reportable || (!is_by_primary && replica.gossip.outdated_at.is_some()) {
             return;
         }
         let addr = cx.table.addr(id);
@@ -47,6 +51,14 @@ impl Bus {
             node.outdated_at = Some(now);
         }
         self.notify_outdated(cx, id);
+    }
+
+    /// Repeats this node's marks to `peer`.
+    pub fn repeat_outdated(&mut self, cx: &mut Context, peer: NodeId) {
+        let marked = cx.table.iter().filter(|node| node.id != peer && is_outdated(cx, node));
+        for id in marked.map(|node| node.id).collect::<Vec<_>>() {
+            self.send_to_all(cx, |node| node.id == peer, Body::Fail(id), MessageFlags::OUTDATED);
+        }
     }
 
     /// After a frame from the node `id`: repeats that it is outdated, or ends its mark.

@@ -277,12 +277,12 @@ impl Machine {
     }
 
     fn on_connected(&mut self, node: NodeId, opened: Opened) {
-        if let Some(link) = self.bus.connected(&mut self.cx, node, opened)
-            && self.wait.is_requested()
-        {
+        let Some(link) = self.bus.connected(&mut self.cx, node, opened) else { return };
+        if self.wait.is_requested() {
             let fail = Body::Fail(self.cx.my_id());
             self.bus.send(&mut self.cx, link, fail);
         }
+        self.bus.repeat_outdated(&mut self.cx, node);
     }
 
     /// Handles the end of loading. `slots` are the slots that contain keys.

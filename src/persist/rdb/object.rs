@@ -85,6 +85,22 @@ impl ValueType {
         }
     }
 
+    pub(super) fn has_listpacks(self) -> bool {
+        matches!(
+            self,
+            ValueType::ListQuicklist2
+                | ValueType::SetListpack
+                | ValueType::ZsetListpack
+                | ValueType::HashListpack
+                | ValueType::HashListpackTimed
+                | ValueType::Stream1
+                | ValueType::Stream2
+                | ValueType::Stream3
+                | ValueType::Stream4
+                | ValueType::Stream5
+        )
+    }
+
     /// The dialect that has this type, if only one does.
     fn dialect(self) -> Option<Dialect> {
         match self {

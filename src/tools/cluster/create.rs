@@ -118,8 +118,13 @@ fn suitable_nodes(session: &Session, options: &Options) -> Result<Vec<Candidate>
     }
     errors.extend(candidates.iter().filter_map(|node| {
         let is_fresh = node.others.is_empty() && node.me.slots.is_empty();
-        let is_own = progress == Progress::Unfinished && node.keys == 0;
-        new_node::refusal(&node.me.address, !(is_fresh || is_own), node.keys)
+        // Clients may write as soon as the primaries have met.
+        let has_joined =
+            !node.others.is_empty() && !(node.me.is_primary() && node.me.slots.is_empty());
+        if progress == Progress::Unfinished && (node.keys == 0 || has_joined) {
+            return None;
+        }
+        new_node::refusal(&node.me.address, !is_fresh, node.keys)
     }));
     let error = errors.into_iter().reduce(|all, next| all.after(with_causes(&next)));
     error.map_or(Ok(candidates), Err)

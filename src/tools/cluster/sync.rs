@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use super::Session;
+use super::encodings::{Receiver, Transfer};
 use super::operation::Operation;
 use super::status::{self, Named};
-use super::streams::{Receiver, Transfer};
 use crate::base::Slot;
 use crate::server::net::tls::Client;
 use crate::tools::client::{Info, Link, Login, Member, Poll, ToolError, Topology, discovery};
@@ -50,7 +50,7 @@ pub(super) fn check_credentials(replica: &mut Link, primary: &Member) -> Result<
     Err(ToolError::Failed(format!("{} cannot replicate: {problem}", replica.address())))
 }
 
-/// Checks that the node behind `replica` can log in to `source`, and can read the streams that a
+/// Checks that the node behind `replica` can log in to `source`, and can read the values that a
 /// full sync from it would bring.
 ///
 /// # Errors

@@ -66,20 +66,36 @@ fn only_a_cache_reports_a_silent_replica_and_awaits_the_answers() {
 fn outdated_replica_is_notified_until_it_is_empty_or_its_shard_serves_again() {
     let mut fixture = cache(NODES);
     fixture.advance_clock(Millis(200), "bcde");
+    assert!(!notifies_e(&mut fixture, 10));
     report(&mut fixture, 'c', 'e');
-    assert!(!notifies_e(&mut fixture, 10), "only its own primary may report it");
-    report(&mut fixture, 'b', 'e');
-    assert!(notifies_e(&mut fixture, 10));
+    assert!(notifies_e(&mut fixture, 10), "any node may repeat the primary's report");
     assert!(!notifies_e(&mut fixture, 0));
     assert!(!notifies_e(&mut fixture, 10), "these keys are from a new sync");
 
     report(&mut fixture, 'b', 'e');
     for _ in 0..TIMEOUT.0 / 100 {
         fixture.advance_clock(Millis(100), "bcd");
+        report(&mut fixture, 'c', 'e');
         assert!(notifies_e(&mut fixture, 10), "the primary may still be shutting down");
     }
     fixture.advance_clock(Millis(100), "bcd");
     assert!(!notifies_e(&mut fixture, 10));
+}
+
+#[test]
+fn mark_is_repeated_on_a_new_link() {
+    for is_marked in [false, true] {
+        let mut fixture = cache(NODES);
+        fixture.advance_clock(Millis(200), "bcde");
+        if is_marked {
+            report(&mut fixture, 'b', 'e');
+        }
+        let link = fixture.node(id('c')).and_then(|it| it.gossip.outbound).expect("a link");
+        fixture.step(Input::Closed { link });
+        fixture.actions.clear();
+        fixture.advance_clock(Millis(500), "bcd");
+        assert_eq!(has_reported_e(&mut fixture, 'c'), is_marked);
+    }
 }
 
 #[test]

@@ -9,7 +9,8 @@ use crc_fast::CrcAlgorithm;
 use super::object::ValueType;
 use super::template::{self, Templates};
 use super::{
-    Fault, Loaded, Object, RdbError, Reader, VERSION, Version, Writer, read_object, write_object,
+    Dialect, Fault, Loaded, Object, RdbError, Reader, VERSION, Version, Writer, noting_ambiguity,
+    read_object, write_object,
 };
 use crate::types::Limits;
 use crate::types::packed::listpack::BackLengths;
@@ -144,13 +145,11 @@ pub fn has_module_type(payload: &[u8]) -> bool {
     payload.first() == Some(&(ValueType::Module as u8))
 }
 
-/// Whether the payload holds an [ambiguous stream](Loaded::is_ambiguous_stream).
+/// Whether the payload may have an [ambiguous element](BackLengths), which crashes some servers.
 #[must_use]
-pub fn is_ambiguous_stream(payload: &[u8], limits: &Limits) -> bool {
-    use ValueType::{Stream1, Stream2, Stream3, Stream4, Stream5};
-    let streams = [Stream1, Stream2, Stream3, Stream4, Stream5].map(|it| it as u8);
-    payload.first().is_some_and(|byte| streams.contains(byte))
-        && read(payload, limits).is_ok_and(|value| value.is_ambiguous_stream())
+pub fn is_ambiguous(payload: &[u8], limits: &Limits) -> bool {
+    let kind = payload.first().and_then(|byte| ValueType::from_byte(*byte, Dialect::Redis));
+    kind.is_some_and(ValueType::has_listpacks) && noting_ambiguity(|| read(payload, limits)).1
 }
 
 /// Whether the payload has a footer with a supported RDB version.

@@ -285,7 +285,7 @@ impl KeyWriter {
     /// Whether one command can write a key. Otherwise [`LargeKey`] builds it.
     fn takes_one_command(&mut self, write: &KeyWrite) -> bool {
         let payload = write.payload.as_deref().unwrap_or_default();
-        self.fits(write.size()) && !dump::is_ambiguous_stream(payload, &self.limits)
+        self.fits(write.size()) && !dump::is_ambiguous(payload, &self.limits)
     }
 
     /// Whether the primaries accept a command whose key and value have this many bytes.

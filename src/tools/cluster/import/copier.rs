@@ -262,7 +262,7 @@ impl<'a> Copier<'a> {
         let fits = |it: &&Write| {
             size(it) <= limit
                 && it.target.payload.len() <= SCRIPT_BYTES
-                && !dump::is_ambiguous_stream(&it.source.payload, &self.limits)
+                && !dump::is_ambiguous(&it.source.payload, &self.limits)
         };
         let (writes, mut special): (Vec<&Write>, Vec<&Write>) = all.iter().partition(fits);
         let requests: Vec<Request> = writes.iter().map(|write| self.request(write)).collect();

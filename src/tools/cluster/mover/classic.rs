@@ -13,7 +13,7 @@ use crate::base::{NodeId, Slot};
 use crate::resp::Value;
 use crate::tools::client::{Address, Argv, Links, Member, ToolError, split_args};
 use crate::tools::cluster::deliver::is_unknown_format;
-use crate::tools::cluster::streams::{Receiver, Transfer};
+use crate::tools::cluster::encodings::{Receiver, Transfer};
 use crate::tools::cluster::{databases, show};
 
 /// Names of keys.
@@ -49,7 +49,7 @@ impl KeyMover<'_> {
     pub(super) fn move_slots(&mut self, from: &Member, ends: &Endpoints) -> Result<(), ToolError> {
         let to = &ends.to;
         let slots = &ends.slots;
-        self.check_streams(&from.address, &to.address, slots)?;
+        self.check_encodings(&from.address, &to.address, slots)?;
         // The target may have become the owner just before an earlier run was stopped.
         let is_owner = ["ERR I'm already the owner"];
         self.send(&to.address, &setslot(slots, "IMPORTING", from.id), &is_owner)?;
@@ -85,7 +85,7 @@ impl KeyMover<'_> {
         slot: Slot,
     ) -> Result<(), ToolError> {
         let opened = self.send(from, &setslot(&[slot], "IMPORTING", owner_id), &[]);
-        let checked = opened.and_then(|()| self.check_streams(from, owner, &[slot]));
+        let checked = opened.and_then(|()| self.check_encodings(from, owner, &[slot]));
         let moved = checked.and_then(|()| self.move_keys(from, owner, &[slot], None));
         if moved.is_err() {
             self.links.forget();
@@ -96,7 +96,7 @@ impl KeyMover<'_> {
         moved.and(closed)
     }
 
-    fn check_streams(
+    fn check_encodings(
         &mut self,
         from: &Address,
         to: &Address,

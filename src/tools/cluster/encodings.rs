@@ -1,6 +1,6 @@
-//! The check for streams that would crash the server that receives them.
+//! The check for values that would crash the server that receives them.
 //!
-//! Servers disagree about the [encoding](BackLengths) of three sizes of stream elements. The
+//! Servers disagree about the [encoding](BackLengths) of three sizes of elements. The
 //! receiver accepts the other encoding, and crashes when a client reads the element.
 
 use super::{databases, show};
@@ -9,7 +9,7 @@ use crate::persist::rdb::dump;
 use crate::resp::Value;
 use crate::tools::client::reply::lossy;
 use crate::tools::client::{
-    Address, Argv, Link, Links, Member, Node, ToolError, discovery, split_args,
+    Address, Argv, Info, Link, Links, Member, Node, ToolError, discovery, split_args,
 };
 use crate::types::Limits;
 use crate::types::packed::listpack::BackLengths;
@@ -44,11 +44,11 @@ impl Receiver {
         Ok(Receiver { address: link.address().clone(), info: server_info(link)? })
     }
 
-    /// Checks that this server can read the streams that `source` has in `slots`. Reads keys only
+    /// Checks that this server can read the values that `source` has in `slots`. Reads keys only
     /// if the two servers use different encodings.
     ///
     /// # Errors
-    /// If such a stream would crash this server, or the source does not answer.
+    /// If such a value would crash this server, or the source does not answer.
     pub(super) fn check(
         &self,
         source: &mut Link,
@@ -72,14 +72,19 @@ impl Receiver {
                 "add that node as a primary instead, and move the slots to it",
             ),
         };
-        if can_convert { Ok(()) } else { self.refuse_ambiguous(source, slots, remedy) }
+        match can_convert {
+            true => Ok(()),
+            false => {
+                refuse_ambiguous(source, slots, &format!("would crash {}: {remedy}", self.address))
+            }
+        }
     }
 
-    /// Checks that this server's replicas can read the streams that it receives from `source`.
+    /// Checks that this server's replicas can read the values that it receives from `source`.
     /// Unlike redpoll, Redis and Valkey pass a RESTORE on in the encoding that it arrived in.
     ///
     /// # Errors
-    /// If such a stream would crash a replica that answers, or another server does not answer.
+    /// If such a value could crash a replica, or the source or this server does not answer.
     pub(super) fn check_replicas(
         &self,
         links: &mut Links,
@@ -87,44 +92,52 @@ impl Receiver {
         slots: &[Slot],
     ) -> Result<(), ToolError> {
         let Some(sent) = BackLengths::required_by(&self.info) else { return Ok(()) };
-        let Node { me, others } = discovery::ask(links.to(&self.address)?)?;
-        let is_replica = |it: &&Member| it.primary == Some(me.id) && it.connected;
-        for member in others.iter().filter(is_replica) {
-            let Ok(replica) = links.to(&member.address).and_then(Receiver::ask) else { continue };
-            if BackLengths::required_by(&replica.info).is_some_and(|required| required != sent) {
-                let remedy = "give that replica and its primary the same version first";
-                return replica.refuse_ambiguous(links.to(source)?, slots, remedy);
-            }
+        let link = links.to(&self.address)?;
+        let Node { me, others } = discovery::ask(link)?;
+        let linked = Info::section(link, "replication")?.number("connected_slaves");
+        let replicas: Vec<&Member> = others.iter().filter(|it| it.primary == Some(me.id)).collect();
+        let mut can_read = |replica: &Member| {
+            replica.connected
+                && links.to(&replica.address).and_then(server_info).is_ok_and(|info| {
+                    BackLengths::required_by(&info).is_none_or(|required| required == sent)
+                })
+        };
+        // A new replica connects before gossip reports its role.
+        if replicas.len() as u64 >= linked && replicas.iter().all(|replica| can_read(replica)) {
+            return Ok(());
         }
-        Ok(())
-    }
-
-    /// Fails if `source` has a stream with an ambiguous element in `slots`.
-    fn refuse_ambiguous(
-        &self,
-        source: &mut Link,
-        slots: &[Slot],
-        remedy: &str,
-    ) -> Result<(), ToolError> {
-        let Some(key) = find_ambiguous(source, slots)? else { return Ok(()) };
-        Err(ToolError::Failed(format!(
-            "the stream \"{}\" in slot {} of {} has an element of 16,378, 2,097,146 or \
-             268,435,450 bytes, whose encoding would crash {}: {remedy}",
-            show::escaped(&key),
-            Slot::of(&key),
-            source.address(),
+        let harm = format!(
+            "could crash a replica of {}: all its replicas must be up, and have its version",
             self.address
-        )))
+        );
+        refuse_ambiguous(links.to(source)?, slots, &harm)
     }
 }
 
-/// The first stream in `slots` that has an ambiguous element. The link is left in database 0.
+/// Fails if `source` has a value with an ambiguous element in `slots`.
+fn refuse_ambiguous(source: &mut Link, slots: &[Slot], harm: &str) -> Result<(), ToolError> {
+    let Some(key) = find_ambiguous(source, slots)? else { return Ok(()) };
+    Err(ToolError::Failed(format!(
+        "the key \"{}\" in slot {} of {} has an element of 16,378, 2,097,146 or 268,435,450 bytes, \
+         whose encoding {harm}",
+        show::escaped(&key),
+        Slot::of(&key),
+        source.address()
+    )))
+}
+
+/// The first key in `slots` that has an ambiguous element. The link is left in database 0.
 fn find_ambiguous(link: &mut Link, slots: &[Slot]) -> Result<Option<Vec<u8>>, ToolError> {
+    // redpoll encodes the other types without listpacks if they have such an element.
+    let types: &[&str] = match server_info(link)?.contains("redpoll_version:") {
+        true => &["stream"],
+        false => &["stream", "list", "hash", "set", "zset"],
+    };
     for database in databases::in_use(link)? {
         let counts = databases::count_keys_in(link, database, slots)?;
         for (slot, count) in slots.iter().zip(counts).filter(|(_, count)| *count > 0) {
             link.select(database)?;
-            let found = find_in_slot(link, *slot, count)?;
+            let found = find_in_slot(link, *slot, count, types)?;
             if found.is_some() {
                 return link.select(0).map(|()| found);
             }
@@ -133,7 +146,12 @@ fn find_ambiguous(link: &mut Link, slots: &[Slot]) -> Result<Option<Vec<u8>>, To
     link.select(0).map(|()| None)
 }
 
-fn find_in_slot(link: &mut Link, slot: Slot, count: u64) -> Result<Option<Vec<u8>>, ToolError> {
+fn find_in_slot(
+    link: &mut Link,
+    slot: Slot,
+    count: u64,
+    types: &[&str],
+) -> Result<Option<Vec<u8>>, ToolError> {
     // ASKING is for stray keys, whose slot is IMPORTING.
     let asking =
         |command: &str, key: &[u8]| [split_args("ASKING"), vec![command.into(), key.to_vec()]];
@@ -141,10 +159,11 @@ fn find_in_slot(link: &mut Link, slot: Slot, count: u64) -> Result<Option<Vec<u8
     let listed = link.ask(&split_args(&format!("CLUSTER GETKEYSINSLOT {slot} {count}")))?;
     let keys: Vec<&[u8]> = listed.items().into_iter().flatten().filter_map(Value::text).collect();
     let commands: Vec<Argv> = keys.iter().flat_map(|key| asking("TYPE", key)).collect();
-    let types = link.call_all(&commands)?.into_iter().skip(1).step_by(2);
-    for (key, _) in keys.into_iter().zip(types).filter(|(_, kind)| lossy(kind) == "stream") {
+    let kinds = link.call_all(&commands)?.into_iter().skip(1).step_by(2);
+    let suspects = keys.into_iter().zip(kinds).filter(|(_, kind)| types.contains(&&*lossy(kind)));
+    for (key, _) in suspects {
         let dumped = link.call_all(&asking("DUMP", key))?.pop().unwrap_or(Value::Null);
-        if dumped.text().is_some_and(|payload| dump::is_ambiguous_stream(payload, &limits)) {
+        if dumped.text().is_some_and(|payload| dump::is_ambiguous(payload, &limits)) {
             return Ok(Some(key.to_vec()));
         }
     }
