@@ -85,6 +85,13 @@ impl Layout {
         self.live.iter().any(|primary| primary.0 == id)
     }
 
+    /// Whether the node has lost a slot since the `previous` layout.
+    pub fn has_lost_slots(&self, id: NodeId, previous: &Layout) -> bool {
+        let owns = |layout: &Layout, slot| layout.owner(slot).is_some_and(|node| node.id == id);
+        self.slots_version != previous.slots_version
+            && Slot::all().any(|slot| owns(previous, slot) && !owns(self, slot))
+    }
+
     pub(super) fn has_primary_unknown_to(&self, other: &Layout) -> bool {
         self.primaries.iter().any(|primary| !other.is_primary(primary.0))
     }

@@ -58,6 +58,8 @@ bitflags! {
         const SLOTS_PAUSED = 1 << 20;
         /// This starting node may have missed a change of the shared configuration.
         const USERS_UNCONFIRMED = 1 << 21;
+        /// The shutdown is complete, apart from the replies to the gateway's requests in flight.
+        const EXITING = 1 << 22;
         /// The replication log must not grow. These are checked again under the keyspace lock.
         const WRITES_WAIT = Self::MANUAL_FAILOVER.bits() | Self::SHUTTING_DOWN.bits();
         /// Any of these freezes the dataset: no key is removed by expiry or eviction.

@@ -2,7 +2,7 @@
 //! The clients replay what libraries do on such a connection.
 
 use support::gateway::{self, client};
-use support::{Client, TestServer, Value, eventually, set_node_timeout};
+use support::{Client, TestServer, Value, encode, eventually, set_node_timeout};
 
 use super::relay::Relay;
 use super::{SLOT_A, keyless, move_slots, number, on_all, send, wait_for};
@@ -84,6 +84,45 @@ fn lost_trunk_repeats_reads_and_its_write_never_runs_behind_a_later_one() {
     wait_for(&nodes[2], "gateway_links_in", 1);
     wait_for(&nodes[2], "gateway_sessions_in", 2);
     writer.check("GET a => latest");
+}
+
+#[test]
+fn silent_trunk_is_given_up_when_its_node_loses_a_slot() {
+    let nodes = cache();
+    let mut writer = client(&nodes[1]);
+    writer.check("SET a first => +OK");
+    nodes[2].pause();
+    writer.check("SET a late => -NOACK");
+    assert_eq!(number(&nodes[1], "gateway_links_out"), 1);
+    nodes[1].client().check(&format!("CLUSTER DELSLOTS {SLOT_A} => +OK"));
+    nodes[1].client().check(&format!("CLUSTER ADDSLOTS {SLOT_A} => +OK"));
+    wait_for(&nodes[1], "gateway_links_out", 0);
+    writer.check("SET a latest => +OK");
+    nodes[2].resume();
+}
+
+#[test]
+fn exiting_gateway_answers_each_write_that_it_has_forwarded() {
+    let mut nodes = cache();
+    let mut writer = client(&nodes[1]);
+    writer.check("INCR a => 1");
+    let acknowledged = std::thread::scope(|scope| {
+        let counter = scope.spawn(|| {
+            let pipeline = encode(&["INCR", "a"]).repeat(100);
+            let mut latest = 1;
+            while writer.send(&pipeline).is_ok() {
+                for _ in 0..100 {
+                    let Ok(reply) = writer.read() else { return latest };
+                    latest = reply.int();
+                }
+            }
+            latest
+        });
+        eventually("the client writes", || nodes[2].client().run("GET a").text() != "1");
+        nodes[1].stop();
+        counter.join().expect("no panic")
+    });
+    assert_eq!(nodes[2].client().run("GET a").text(), acknowledged.to_string());
 }
 
 #[test]

@@ -331,6 +331,11 @@ impl<T: Transport> Router<T> {
         has_acted && (self.round.in_flight() == 0 || self.retry.is_some())
     }
 
+    /// Sends no further request. Those in flight still get their replies.
+    pub fn stop(&mut self) {
+        self.close(Closure::Ordinary);
+    }
+
     fn close(&mut self, closure: Closure) {
         self.closure.get_or_insert(closure);
     }

@@ -154,6 +154,7 @@ impl ControlLoop {
             };
             if !proceed {
                 self.supervisor.notify_stopping();
+                self.drain_gateway(&mut wakeups).await;
                 if let Some(bus) = self.bus {
                     bus.stop();
                 }

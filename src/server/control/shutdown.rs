@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use tokio::signal::unix::SignalKind;
 
@@ -12,11 +13,12 @@ use crate::base::Millis;
 use crate::cluster::handover::Handover;
 use crate::commands::GETACK;
 use crate::config::kind::ShutdownOn;
-use crate::engine::unix_millis;
+use crate::engine::{monotonic_millis, unix_millis};
 use crate::replication::batching::BATCH_TIME;
 use crate::resp::Value;
 use crate::server::aof;
 use crate::server::bus::Bus;
+use crate::server::control::wakeups::Wakeups;
 use crate::server::control::{ControlLoop, answer_to};
 use crate::server::process::side_thread;
 use crate::server::snapshot::{AfterSave, SaveError, Saved};
@@ -30,6 +32,7 @@ use crate::state::{Mail, Server};
 /// The error for SHUTDOWN callers when the shutdown fails or is aborted.
 const SHUTDOWN_FAILED: CmdError = CmdError::text("ERR Errors trying to SHUTDOWN. Check logs.");
 const GATEWAYS_WAIT_MAX: Millis = Millis(2000);
+const DRAIN_TIME: Duration = Duration::from_millis(250);
 const PEERS_WAIT_MAX: Millis = Millis(2000);
 /// The time that a cache's replicas get to acknowledge the final offset, even in a SHUTDOWN NOW.
 /// Without it, healthy replicas would be reported as outdated.
@@ -385,6 +388,16 @@ impl ControlLoop {
                 self.cancel_shutdown();
                 true
             }
+        }
+    }
+
+    /// Lets the gateway's clients read the replies to the requests that other nodes have run. A
+    /// library would send those requests again after the exit.
+    pub(super) async fn drain_gateway(&self, wakeups: &mut Wakeups<'_>) {
+        if self.server.clients.has_gateway_clients() {
+            self.server.conditions.set(Condition::EXITING, true);
+            wakeups.tick(&self.server, monotonic_millis(), false);
+            tokio::time::sleep(DRAIN_TIME).await;
         }
     }
 

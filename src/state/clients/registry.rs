@@ -283,6 +283,13 @@ impl Registry {
         self.trunks() > 0 || self.by_id.iter().any(|client| client.is_gateway_link())
     }
 
+    #[must_use]
+    pub fn has_gateway_clients(&self) -> bool {
+        self.by_id
+            .iter()
+            .any(|it| it.flags().contains(ClientFlags::GATEWAY) && !it.is_gateway_link())
+    }
+
     /// Looks at every connection, in no order.
     pub fn each(&self, mut look: impl FnMut(&ClientShared)) {
         self.by_id.iter().for_each(|client| look(&client));

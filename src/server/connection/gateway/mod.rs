@@ -141,6 +141,9 @@ impl Responder for Gateway {
         self.router.out.borrow(&mut self.home.context.buffers.borrow_mut());
         self.follow_cluster();
         self.follow_users();
+        if self.home.context.gateways.is_exiting() {
+            self.router.stop();
+        }
         let mut has_moved = true;
         for _ in 0..STEPS_MAX {
             self.is_due = false;
@@ -268,7 +271,8 @@ impl Gateway {
         match self.router.next(self.has_left()) {
             Next::Continue => false,
             Next::Idle => self.home.ended && !self.is_due && self.home.backlog.is_none(),
-            Next::Finish => self.home.backlog.is_none(),
+            // Closing with unread input resets the connection, and the client could lose replies.
+            Next::Finish => self.home.backlog.is_none() && !self.home.context.gateways.is_exiting(),
             Next::Close => true,
             Next::CloseIfBlocked => self.is_home_blocked() || !self.abandon_links(),
         }

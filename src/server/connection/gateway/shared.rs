@@ -39,6 +39,7 @@ pub(in crate::server) struct Gateways {
     /// Since when the node has lacked a majority, its lease or its write quorum.
     lacking_since: Cell<Option<Instant>>,
     is_isolated: Cell<bool>,
+    is_exiting: Cell<bool>,
     read_buffer: Cell<Vec<u8>>,
 }
 
@@ -51,7 +52,7 @@ impl Gateways {
         if !layout.as_ref().is_some_and(|layout| Arc::ptr_eq(&layout.view, view)) {
             let new = Rc::new(Layout::new(Arc::clone(view), layout.as_deref()));
             self.follow_outages(&new, worker);
-            self.trunks.follow(&new);
+            self.trunks.follow(&new, layout.as_deref());
             *layout = Some(new);
         }
         layout.clone()
@@ -100,6 +101,12 @@ impl Gateways {
         self.is_isolated.get()
     }
 
+    /// Whether the process is about to exit, so that the connections must send no further request.
+    #[inline]
+    pub(super) fn is_exiting(&self) -> bool {
+        self.is_exiting.get()
+    }
+
     /// Called on the worker's ticks, which every change of the view, the settings or the node's
     /// conditions causes. Asks for the next tick while it measures the time of a problem.
     pub(in crate::server) fn tick(&self, context: &Rc<WorkerContext>) {
@@ -145,6 +152,7 @@ impl Gateways {
     fn wake_connections(&self, worker: &mut Worker, is_used: bool) {
         let Some((version, state)) = worker.view().map(|it| (it.version, it.state)) else { return };
         let (server, settings, _) = worker.parts();
+        self.is_exiting.set(server.conditions.load().contains(Condition::EXITING));
         let is_lacking = is_used
             && (matches!(state, State::Down(Why::Minority | Why::ShardVotes))
                 || server.conditions.load().contains(Condition::LEASE_EXPIRED)

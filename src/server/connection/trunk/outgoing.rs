@@ -174,10 +174,19 @@ impl Trunks {
 
     /// Gives up the trunks to the nodes that a new layout suspects. That precedes the connections'
     /// use of the layout, because they revoke the trunks of the links that they give up.
-    pub fn follow(&self, layout: &Layout) {
-        let open = self.open.borrow();
-        let lost = open.iter().filter(|it| layout.reachable(it.node.id).is_none());
-        lost.for_each(|outgoing| outgoing.trunk.borrow_mut().lose());
+    ///
+    /// It also gives up a silent node that has lost slots. Later writes no longer follow a late one
+    /// on its trunk, so the late one could run last if the slots returned.
+    pub fn follow(&self, layout: &Layout, previous: Option<&Layout>) {
+        for outgoing in self.open.borrow().iter() {
+            let id = outgoing.node.id;
+            let mut trunk = outgoing.trunk.borrow_mut();
+            if layout.reachable(id).is_none()
+                || (trunk.is_silent() && previous.is_some_and(|it| layout.has_lost_slots(id, it)))
+            {
+                trunk.lose();
+            }
+        }
     }
 
     /// Called on the worker's ticks. A trunk to a node without slots closes as soon as it is idle,
