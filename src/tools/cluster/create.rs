@@ -119,8 +119,8 @@ fn suitable_nodes(session: &Session, options: &Options) -> Result<Vec<Candidate>
     errors.extend(candidates.iter().filter_map(|node| {
         let is_fresh = node.others.is_empty() && node.me.slots.is_empty();
         // Clients may write as soon as the primaries have met.
-        let has_joined =
-            !node.others.is_empty() && !(node.me.is_primary() && node.me.slots.is_empty());
+        let has_role = node.me.primary.is_some() || !node.me.slots.is_empty();
+        let has_joined = has_role && !node.others.is_empty();
         if progress == Progress::Unfinished && (node.keys == 0 || has_joined) {
             return None;
         }
