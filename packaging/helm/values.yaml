@@ -176,12 +176,15 @@ podDisruptionBudget:
 # topology.kubernetes.io/zone, as before Kubernetes 1.35, uses its host in either case.
 # Set `host` if all pods are in one zone.
 failureDomain: zone
-# -- The chart adds the labelSelector. DoNotSchedule makes a constraint strict.
+# -- The chart adds the labelSelector. These defaults apply only to hosts that have a zone label.
+# The manual has a strict variant.
 topologySpreadConstraints:
   - { topologyKey: topology.kubernetes.io/zone, maxSkew: 1, whenUnsatisfiable: ScheduleAnyway }
   - { topologyKey: kubernetes.io/hostname, maxSkew: 1, whenUnsatisfiable: ScheduleAnyway }
 nodeSelector: {}
 tolerations: []
+# -- Unless it has a podAntiAffinity, the chart adds one that prefers the host with the fewest of
+# the release's pods. `podAntiAffinity: {}` turns that off.
 affinity: {}
 priorityClassName: ""
 podLabels: {}

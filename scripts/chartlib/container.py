@@ -15,6 +15,10 @@ from pathlib import Path
 from chartlib.tools import Json, run
 
 NETWORK = ipaddress.ip_network("10.244.0.0/16")
+RESOLV_CONF = f"""nameserver {NETWORK[1]}
+search default.svc.cluster.local svc.cluster.local cluster.local
+options ndots:5
+"""
 # The pods have no control group, so the nodes read their memory limit from a directory.
 STAND_IN_VALUES = "config.cgroup-dir=/cgroup,config.worker-threads=1"
 # The IDs that OpenShift would give a pod that names none.
@@ -44,7 +48,6 @@ class Engine:
         os.umask(0o022)
         self.work = work
         self.numbers = itertools.count(2)
-        write_files(work / "dns", {"hosts": ""})
         (work / "bin").mkdir()
         self.install(binary, "redpoll")
         # A bridge without a MAC address of its own changes it when a pod leaves.
@@ -57,18 +60,13 @@ class Engine:
         shutil.copyfile(program, self.work / "bin" / name)
         (self.work / "bin" / name).chmod(0o755)
 
-    def publish_hosts(self, lines: list[str]) -> None:
-        """Replaces the hosts file of all containers."""
-        write_files(self.work / "dns", {"next": "".join(f"{line}\n" for line in lines)})
-        (self.work / "dns/next").replace(self.work / "dns/hosts")
-
     def start(self, pod: Json, lookup: Lookup, spec: Json | None = None) -> Container:
         """Starts a container, by default the pod's first, at an address that none has had."""
         number = next(self.numbers)
         spec = spec or pod["spec"]["containers"][0]
         ip, home = str(NETWORK[number]), self.work / f"{pod['metadata']['name']}.{number}"
         make_root(home / "root", memory_limit(spec))
-        mounts: list[str | Path] = [self.work / "bin", "/opt", "ro", self.work / "dns", "/dns", "ro"]
+        mounts: list[str | Path] = [self.work / "bin", "/opt", "ro"]
         for mount in spec["volumeMounts"]:
             source = self.volume(pod, home / mount["name"], lookup)
             mounts += [source, mount["mountPath"], "ro" if mount.get("readOnly") else "rw"]
@@ -119,8 +117,7 @@ def memory_limit(spec: Json) -> str:
 
 
 def make_root(root: Path, memory: str) -> None:
-    write_files(root / "etc", {"nsswitch.conf": "hosts: files\n", "host.conf": "multi on\n"})
-    (root / "etc/hosts").symlink_to("/dns/hosts")
+    write_files(root / "etc", {"nsswitch.conf": "hosts: dns\n", "resolv.conf": RESOLV_CONF})
     limit = int(memory[:-2]) << {"Mi": 20, "Gi": 30}[memory[-2:]]
     write_files(root / "cgroup", {"memory.max": f"{limit}\n"})
 

@@ -1,4 +1,7 @@
-"""A Kubernetes control plane on the loopback interface, and a client of its API."""
+"""A Kubernetes control plane with its scheduler and CoreDNS, and a client of its API.
+
+daemons.sh installs the programs. They end with the caller's PID namespace.
+"""
 
 import json
 import secrets
@@ -8,25 +11,47 @@ import urllib.request
 from pathlib import Path
 from typing import Any
 
-from chartlib.container import NETWORK
 from chartlib.tools import Json, background, eventually, make_certificate, run
 
 SERVER = "https://127.0.0.1:6443"
 CONTROLLERS = (
     "statefulset,endpointslice,garbagecollector,serviceaccount,pvc-protection,disruption,"
-    "job,cronjob"
+    "job,cronjob,persistentvolume-binder"
 )
 GROUPS = {
     "statefulsets": "apis/apps/v1",
     "endpointslices": "apis/discovery.k8s.io/v1",
     "jobs": "apis/batch/v1",
 }
+# Records are cached for 30 seconds, as in most distributions. No query is forwarded.
+COREFILE = """.:53 {{
+    bind {address}
+    errors
+    ready 127.0.0.1:8181
+    kubernetes cluster.local in-addr.arpa {{
+        kubeconfig ../.kube/config check
+        ttl 30
+    }}
+    cache 30
+    loadbalance
+}}
+"""
+
+
+def create(kind: str, name: str, version: str = "v1", **fields: Any) -> None:
+    """Creates an object. `fields` are its top-level fields, including further `metadata`."""
+    metadata = {"name": name} | fields.pop("metadata", {})
+    manifest = {"apiVersion": version, "kind": kind, "metadata": metadata} | fields
+    run("kubectl", "create", "--filename=-", stdin=json.dumps(manifest))
 
 
 class ControlPlane:
-    """Its default namespace enforces the restricted Pod Security Standard. `work` must be $HOME."""
+    """Its default namespace enforces the restricted Pod Security Standard. `work` must be $HOME.
 
-    def __init__(self, work: Path) -> None:
+    CoreDNS listens on `address`, which the pods must reach, and the other daemons on loopback.
+    """
+
+    def __init__(self, work: Path, address: str) -> None:
         self.home, self.token = work / "control-plane", secrets.token_hex()
         make_certificate(self.home, "IP:127.0.0.1")
         self.context = ssl.create_default_context(cafile=self.home / "ca.crt")
@@ -39,16 +64,24 @@ class ControlPlane:
         etcd = "http://127.0.0.1:2379"
         self.spawn("etcd", f"""--listen-client-urls={etcd} --advertise-client-urls={etcd}
             --listen-peer-urls=http://127.0.0.1:2380""")
+        # The feature gate copies a host's zone to its pods, which is the default from 1.35 on.
+        # No controller would remove the taint that TaintNodesByCondition gives a new host.
         self.spawn("kube-apiserver", f"""--etcd-servers={etcd} --bind-address=127.0.0.1
-            --advertise-address={NETWORK[1]} --endpoint-reconciler-type=none --token-auth-file=tokens
+            --advertise-address={address} --endpoint-reconciler-type=none --token-auth-file=tokens
             --tls-cert-file=tls.crt --tls-private-key-file=tls.key --service-cluster-ip-range=10.96.0.0/24
             --service-account-issuer={SERVER} --service-account-key-file=tls.crt
-            --service-account-signing-key-file=tls.key""")
+            --service-account-signing-key-file=tls.key
+            --feature-gates=PodTopologyLabelsAdmission=true
+            --disable-admission-plugins=TaintNodesByCondition""")
         eventually("the API server starts", lambda: self.get("services", "kubernetes"))
-        self.spawn("kube-controller-manager",
-                   f"--kubeconfig=../.kube/config --secure-port=0 --leader-elect=false --controllers={CONTROLLERS}")
+        client = "--kubeconfig=../.kube/config --secure-port=0 --leader-elect=false"
+        self.spawn("kube-controller-manager", f"{client} --controllers={CONTROLLERS}")
+        self.spawn("kube-scheduler", client)
+        (self.home / "Corefile").write_text(COREFILE.format(address=address))
+        self.spawn("coredns", "-conf Corefile")
         run("kubectl", "label", "namespace", "default", "pod-security.kubernetes.io/enforce=restricted")
         eventually("the controllers start", lambda: self.get("serviceaccounts", "default"))
+        eventually("CoreDNS starts", lambda: urllib.request.urlopen("http://127.0.0.1:8181/ready"))
 
     def spawn(self, program: str, options: str) -> None:
         with (self.home / f"{program}.log").open("w") as log:

@@ -1,6 +1,5 @@
-"""A stand-in for the scheduler, the kubelet and the cluster's DNS."""
+"""A stand-in for the kubelets of all hosts."""
 
-import json
 import signal
 import time
 import urllib.request
@@ -11,7 +10,6 @@ from chartlib.container import Container, Engine
 from chartlib.control_plane import ControlPlane
 from chartlib.tools import Json, background, eventually, run
 
-HOSTS = ["host-a", "host-b", "host-c"]
 TICK = 0.1
 
 
@@ -50,12 +48,8 @@ class Kubelet:
 
     def __init__(self, api: ControlPlane, engine: Engine) -> None:
         self.api, self.engine = api, engine
-        for host in HOSTS:
-            node = {"apiVersion": "v1", "kind": "Node", "metadata": {"name": host}}
-            run("kubectl", "create", "-f", "-", stdin=json.dumps(node))
         self.pods, self.slices = api.watch("pods"), api.watch("endpointslices")
         self.containers: dict[str, Container] = {}
-        self.lost_hosts: set[str] = set()
         self.pods_to_lose: set[str] = set()
         # The output of each Job's last container.
         self.job_logs: dict[str, str] = {}
@@ -70,41 +64,18 @@ class Kubelet:
         return [(it, endpoint) for it in self.slices.copy().values()
                 for endpoint in it["endpoints"] or [] if endpoint["conditions"]["ready"]]
 
-    def hosts(self) -> list[str]:
-        """The DNS records of the headless Services."""
-        lines = []
-        for it, endpoint in self.ready_endpoints():
-            if "hostname" in endpoint:
-                name = it["metadata"]["labels"]["kubernetes.io/service-name"] + ".default.svc.cluster.local"
-                lines.append(f"{endpoint['addresses'][0]} {endpoint['hostname']}.{name} {name}")
-        return lines
-
     def follow(self) -> None:
         seen: set[str] = set()
-        published: list[str] = []
         while True:
             for uid, pod in self.pods.copy().items():
-                if uid not in seen:
+                if uid not in seen and "nodeName" in pod["spec"]:
                     seen.add(uid)
                     is_job = "job-name" in pod["metadata"]["labels"]
                     background(partial(self.run_job if is_job else self.run_pod, pod))
-            if (hosts := self.hosts()) != published:
-                self.engine.publish_hosts(published := hosts)
             time.sleep(TICK)
-
-    def schedule(self, name: str) -> Json:
-        eventually(f"{name} has its volume",
-                   lambda: "deletionTimestamp" not in self.api.get("persistentvolumeclaims", f"data-{name}")["metadata"])
-        hosts = [it for it in HOSTS if it not in self.lost_hosts]
-        return self.bind(name, hosts[int(name.rsplit("-", 1)[1]) % len(hosts)])
-
-    def bind(self, name: str, host: str) -> Json:
-        self.api.request("POST", "pods", f"/{name}/binding", {"metadata": {"name": name}, "target": {"name": host}})
-        return self.api.get("pods", name)
 
     def run_pod(self, pod: Json) -> None:
         name, uid, (spec,) = pod["metadata"]["name"], pod["metadata"]["uid"], pod["spec"]["containers"]
-        pod = self.schedule(name)
         self.containers[name] = container = self.engine.start(pod, self.api.get)
         ports = {it["name"]: it["containerPort"] for it in spec["ports"]}
         ready, alive = Probe(spec["readinessProbe"], ports, False), Probe(spec["livenessProbe"], ports, True)
@@ -136,15 +107,10 @@ class Kubelet:
         self.report(name, container.ip, False)
         del self.containers[name]
 
-    def pods_of(self, host: str) -> list[str]:
-        pods = self.pods.copy().values()
-        names = [it["metadata"]["name"] for it in pods if it["spec"].get("nodeName") == host]
-        return [it for it in names if it in self.containers]
-
-    def lose_host(self, host: str) -> None:
-        """Stops a host's pods. It gets no new ones until it leaves `lost_hosts`."""
-        self.lost_hosts.add(host)
-        self.lose_pods(self.pods_of(host))
+    def placement(self) -> dict[str, str]:
+        """The host of each running pod."""
+        pods = (it for it in self.pods.copy().values() if it["metadata"]["name"] in self.containers)
+        return {it["metadata"]["name"]: it["spec"]["nodeName"] for it in pods}
 
     def lose_pods(self, names: list[str]) -> None:
         self.pods_to_lose = set(names)
@@ -154,7 +120,6 @@ class Kubelet:
     def run_job(self, pod: Json) -> None:
         """Runs the containers of a Job's pod in order, until one fails."""
         name, job = pod["metadata"]["name"], pod["metadata"]["labels"]["job-name"]
-        pod = self.bind(name, min(set(HOSTS) - self.lost_hosts))
         phase = "Succeeded"
         for spec in pod["spec"].get("initContainers", []) + pod["spec"]["containers"]:
             container = self.engine.start(pod, self.api.get, spec)

@@ -5,7 +5,8 @@ from functools import partial
 
 from chartlib.client import GATEWAY_PORT, Login
 from chartlib.container import decode
-from chartlib.kubelet import HOSTS, Kubelet
+from chartlib.hosts import HOSTS, STORAGE_CLASS
+from chartlib.kubelet import Kubelet
 from chartlib.manual import follow
 from chartlib.release import Release
 from chartlib.tools import CHART, Json, eventually, expect_refusal, run
@@ -58,7 +59,7 @@ def promote(release: Release, pod: str, *option: str) -> None:
 def lose_first_host(release: Release, is_cache: bool) -> None:
     """The worst case: all its pods are primaries, which in a cache are the majority."""
     kubelet, host = release.kubelet, HOSTS[0]
-    pods = kubelet.pods_of(host)
+    pods = [pod for pod, its_host in kubelet.placement().items() if its_host == host]
     with release.step("gather primaries on one host"):
         for pod in pods:
             promote(release, pod)
@@ -66,7 +67,7 @@ def lose_first_host(release: Release, is_cache: bool) -> None:
     with release.step("lose that host with its volumes", is_crash=True, is_outage=is_cache,
                       may_lose=is_cache):
         lost_at = release.writer.latest_at
-        kubelet.lose_host(host)
+        kubelet.lose_pods(pods)
         if is_cache:
             ip = kubelet.containers[replicas[0]].ip
             eventually("the cluster is down",
@@ -83,16 +84,11 @@ def lose_first_host(release: Release, is_cache: bool) -> None:
     lost = [key for key in times if key not in release.writer.acknowledged]
     assert all(times[key] > lost_at - 1 for key in lost), "more than a second's writes are lost"
     run("kubectl", "taint", "node", host, "node.kubernetes.io/out-of-service-")
-    kubelet.lost_hosts.clear()
 
 
 def enlarge_volumes(release: Release) -> None:
     kubelet = release.kubelet
     expect_refusal("updates to statefulset spec", *release.upgrade, "persistence.size=16Gi")
-    # The API server lets only a bound claim grow, and no controller binds these.
-    for name in claims(kubelet):
-        status = {"status": {"phase": "Bound"}}
-        kubelet.api.request("PATCH", "persistentvolumeclaims", f"/{name}/status", status)
     before = kubelet.containers.copy()
     with release.step("expand the volumes"):
         maintain("Larger volumes", 0)
@@ -108,11 +104,7 @@ def enlarge_volumes(release: Release) -> None:
 
 
 def maintenance(kubelet: Kubelet) -> None:
-    storage_class = {"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass",
-                     "metadata": {"name": "expandable"}, "provisioner": "none.example/none",
-                     "allowVolumeExpansion": True}
-    run("kubectl", "create", "-f", "-", stdin=json.dumps(storage_class))
-    release = Release(kubelet, "", f"{QUICK},persistence.storageClass=expandable", (1, 2))
+    release = Release(kubelet, "", f"{QUICK},persistence.storageClass={STORAGE_CLASS}", (1, 2))
     enlarge_volumes(release)
     lose_first_host(release, is_cache=False)
     # The writer keeps its password, so this step also shows that the Secret has stayed.

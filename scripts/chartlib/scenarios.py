@@ -6,9 +6,11 @@ from pathlib import Path
 
 from chartlib.backups import backup
 from chartlib.client import GATEWAY_PORT, Login
-from chartlib.container import Engine
+from chartlib.container import NETWORK, Engine
 from chartlib.control_plane import ControlPlane
+from chartlib.hosts import add_hosts, provision_volumes
 from chartlib.kubelet import Kubelet
+from chartlib.placement import check_spread, hosts, scheduling, zones
 from chartlib.procedures import maintenance, rotation, upgrade
 from chartlib.release import Release
 from chartlib.tools import eventually, expect_refusal, make_certificate, run
@@ -28,12 +30,6 @@ def replace_coordinator(release: Release, *options: str) -> None:
     delete_pods(release, [pod], *options)
     eventually("full redundancy", release.is_redundant)
     print(f"  from the replacement's start to full redundancy: {time.monotonic() - release.last_start():.1f} s")
-
-
-def check_spread(release: Release) -> None:
-    infos = release.infos()
-    for pods in release.slot_owners():
-        assert len({infos[pod]["availability_zone"] for pod in pods}) == len(pods), f"{pods} share a host"
 
 
 def disturb(release: Release, is_cache: bool) -> None:
@@ -108,12 +104,15 @@ def scaling(kubelet: Kubelet) -> None:
 
 def main() -> None:
     binary, work, *names = sys.argv[1:]
-    functions = durable, cache, tls, scaling, upgrade, maintenance, rotation, backup
+    functions = hosts, zones, scheduling, durable, cache, tls, scaling, upgrade, maintenance, rotation, backup
     scenarios = {it.__name__: it for it in functions}
     if not scenarios.keys() >= set(names):
         sys.exit(f"the scenarios are {', '.join(scenarios)}")
     engine = Engine(Path(binary), Path(work))
-    kubelet = Kubelet(ControlPlane(Path(work)), engine)
+    api = ControlPlane(Path(work), str(NETWORK[1]))
+    add_hosts()
+    provision_volumes(api, engine)
+    kubelet = Kubelet(api, engine)
     for name in names or scenarios:
         scenarios[name](kubelet)
 

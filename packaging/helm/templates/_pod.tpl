@@ -17,6 +17,27 @@ securityContext:
 {{- end }}
 {{- end }}
 
+{{/*
+The nodes' affinity: the values', and an anti-affinity by host unless the values have their own.
+
+The spread constraints are not enough, because the scheduler ignores all of them on a host that
+lacks the label of any one. The default is not in values.yaml, so that --reuse-values gets it too.
+*/}}
+{{- define "redpoll.affinity" -}}
+{{- $affinity := .Values.affinity | default dict }}
+{{- with $affinity }}{{ toYaml . }}{{ end }}
+{{- if not (hasKey $affinity "podAntiAffinity") }}
+podAntiAffinity:
+  preferredDuringSchedulingIgnoredDuringExecution:
+    - weight: 100
+      podAffinityTerm:
+        topologyKey: kubernetes.io/hostname
+        labelSelector:
+          matchLabels:
+            {{- include "redpoll.selectorLabels" . | nindent 12 }}
+{{- end }}
+{{- end }}
+
 {{/* Empty for the namespace's default account. */}}
 {{- define "redpoll.serviceAccountName" -}}
 {{- $account := .Values.serviceAccount | default dict }}

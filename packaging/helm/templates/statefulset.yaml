@@ -34,11 +34,11 @@ spec:
       {{- include "redpoll.podFields" . | nindent 6 }}
       automountServiceAccountToken: {{ (.Values.serviceAccount).automountToken | default false }}
       terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
-      {{- range $name, $value := pick .Values "affinity" "priorityClassName" }}
-      {{- if $value }}
-      {{- dict $name $value | toYaml | nindent 6 }}
+      {{- with .Values.priorityClassName }}
+      priorityClassName: {{ quote . }}
       {{- end }}
-      {{- end }}
+      affinity:
+        {{- include "redpoll.affinity" . | nindent 8 }}
       topologySpreadConstraints:
         {{- range .Values.topologySpreadConstraints }}
         - labelSelector:
