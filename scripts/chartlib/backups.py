@@ -161,6 +161,9 @@ def check_restore(jobs: Jobs, name: str, keys: list[str]) -> None:
     assert not has_succeeded and name in log.splitlines(), log
     with closing(release.writer.connect()) as connection:
         connection.call("FLUSHALL")
+        # `name` is the older of the two backups to keep, so this empty one must not count.
+        empty = jobs.uploaded(jobs.run("backup"))
+        assert f"{empty} (no keys)" in jobs.run("restore")[1].splitlines()
         follow(PAGE, "Restore", name=name)
         has_succeeded, log = jobs.wait("restore")
         assert has_succeeded, log

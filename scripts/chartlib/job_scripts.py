@@ -1,18 +1,21 @@
 """Checks of the backup Jobs' scripts, with stand-ins for the programs that they start."""
 
+import json
 import os
 import subprocess
 import tempfile
+from collections.abc import Sequence
 from pathlib import Path
 
+from chartlib.container import write_files
 from chartlib.objects import expect
 from chartlib.tools import Json, eventually
 
 NAME = "20200101T000000Z-0123abcd"
 # A call that begins with $FAILING fails until the clock reaches $UNTIL, and one that begins with
-# $HANGING runs until SIGTERM. Only `sleep` advances the clock.
-STAND_IN = f"""#!/bin/sh
-call="${{0##*/}} $*"
+# $HANGING runs until SIGTERM. Only `sleep` advances the clock. The bucket is a directory.
+STAND_IN = """#!/bin/sh
+call="${0##*/} $*"
 echo "$call" >>calls
 read -r now <clock
 case $call in
@@ -24,21 +27,45 @@ case $call in
     wait ;;
 esac
 case $call in
+"date -u"*) echo 20300101T000000Z ;;
 date*) echo "$now" ;;
 sleep*) echo $((now + $1)) >clock ;;
 timeout*) shift; exec "$@" ;;
 redis-cli*) echo cluster_slots_assigned:16384 ;;
-*verify-backup*) echo '{{"missing_slots": 0}}' ;;
-"rclone lsf"*) echo {NAME}/cluster.json ;;
+*verify-backup*) echo '{"missing_slots": 0}' ;;
+"rclone lsf"*) find store:bucket -type f -printf '%P\\n' ;;
+"rclone copyto"*) install -D "$2" "$3" ;;
+"rclone cat"*) cat "$2" ;;
+"rclone deletefile"*) rm "$2" ;;
 esac
 """
 
 
-class Step:
-    """A running step of a Job, in a directory of its own."""
+def write_backup(directory: Path, keys: int | None) -> None:
+    """Writes a backup with this many keys in its second shard. With None, it is incomplete."""
+    write_files(directory, {"0" * 40 + ".rdb": ""})
+    if keys is not None:
+        manifest = {"snapshots": [{"keys": 0}, {"keys": keys}]}
+        write_files(directory, {"cluster.json": json.dumps(manifest, indent=2)})
 
-    def __init__(self, work: Path, scripts: Json, step: str, **variables: str) -> None:
+
+def backup_name(index: int) -> str:
+    return f"{2020 + index}{NAME[4:]}"
+
+
+class Step:
+    """A running step of a Job, in a directory of its own.
+
+    `backups` has the numbers of keys in the bucket's backups, oldest first, and then in the new one.
+    """
+
+    def __init__(self, work: Path, scripts: Json, step: str,
+                 backups: Sequence[int | None] = (1, 1), **variables: str) -> None:
         self.directory = directory = Path(tempfile.mkdtemp(dir=work))
+        self.bucket = directory / "store:bucket"
+        for index, keys in enumerate(backups[:-1]):
+            write_backup(self.bucket / backup_name(index), keys)
+        write_backup(directory / "backup", backups[-1])
         for name, text in scripts.items():
             (directory / name).write_text(text.replace("/scratch", str(directory)))
         for name in "date", "sleep", "timeout", "redis-cli", "redpoll", "rclone":
@@ -58,6 +85,11 @@ class Step:
     def calls(self) -> list[str]:
         return (self.directory / "calls").read_text().splitlines()
 
+    def old_backups(self) -> list[int]:
+        """The indexes of the earlier backups of which a file is left."""
+        names = {it.parent.name for it in self.bucket.glob("*/*")}
+        return [index for index in range(10) if backup_name(index) in names]
+
 
 def check_retries(work: Path, scripts: Json) -> None:
     # The step, the call that fails, the second from which it works, and the exit code.
@@ -75,6 +107,29 @@ def check_retries(work: Path, scripts: Json) -> None:
         expect((name, call, step.process.wait(120)), (name, call, code))
 
 
+def check_pruning(work: Path, scripts: Json) -> None:
+    # The backups, as Step takes them, and the earlier ones that remain with KEEP=2.
+    cases: list[tuple[list[int | None], list[int]]] = [
+        ([1, None, 1, None, 1], [2, 3]),
+        ([1, 1, 10, None, 0, 0, 0], [1, 2, 5]),
+        ([1, 1, 0, 0, 1], [1, 3]),
+        ([0, 0, 0], [1]),
+    ]
+    for backups, remaining in cases:
+        step = Step(work, scripts, "upload", backups, KEEP="2")
+        expect((backups, step.process.wait(120), step.old_backups()), (backups, 0, remaining))
+    # An unreadable manifest must not pass for an empty backup's.
+    step = Step(work, scripts, "upload", (1, 0), FAILING=f"rclone cat store:bucket/{NAME}", UNTIL="1")
+    expect((step.process.wait(120), step.old_backups()), (1, [0]))
+
+
+def check_listing(work: Path, scripts: Json) -> None:
+    step = Step(work, scripts, "download", (1, None, 0, 0), BACKUP_NAME="")
+    expect(step.process.wait(120), 1)
+    listing = (step.directory / "log").read_text().splitlines()[1:]
+    expect(listing, [backup_name(0), f"{backup_name(2)} (no keys)"])
+
+
 def check_sigterm(work: Path, scripts: Json) -> None:
     """The program gets the signal, and the step fails even if that program exits with 0."""
     for name, call in [("upload", "rclone copy"), ("download", "rclone lsf"),
@@ -88,4 +143,6 @@ def check_sigterm(work: Path, scripts: Json) -> None:
 def check_job_scripts(work: Path, objects: Json) -> None:
     scripts = objects["ConfigMap/redpoll-backup"]["data"]
     check_retries(work, scripts)
+    check_pruning(work, scripts)
+    check_listing(work, scripts)
     check_sigterm(work, scripts)

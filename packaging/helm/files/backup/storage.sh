@@ -36,13 +36,29 @@ upload() {
     prune
 }
 
-# Deletes the backups, complete or not, that are older than the last KEEP complete ones. Names
-# after the new backup's do not count, so a wrong clock cannot make it delete the new backup.
+# has_keys NAME: whether a complete backup has keys. The step fails if its manifest cannot be read.
+has_keys() {
+    interruptible rclone cat "$remote/$1/cluster.json" >/scratch/manifest || exit
+    grep -q '"keys": *[1-9]' /scratch/manifest
+}
+
+# Deletes the backups, complete or not, that are older than the last KEEP complete ones. It spares
+# the last KEEP that have keys, so that the backups of a cluster that has lost its data do not
+# displace them. Names after the new backup's do not count, so a wrong clock cannot make it delete
+# the new backup.
 prune() {
     list_files
-    oldest_kept=$(complete_backups | sort -r | sed -n "/^$name\$/,\$p" | sed -n "${KEEP}p")
+    newest_first=$(complete_backups | sort -r | sed -n "/^$name\$/,\$p")
+    oldest_kept=$(echo "$newest_first" | sed -n "${KEEP}p")
     [ -n "$oldest_kept" ] || return 0
     expired=$(echo "$files" | sed "/^$oldest_kept/,\$d")
+    spared=0
+    for backup in $newest_first; do
+        [ "$spared" -lt "$KEEP" ] || break
+        has_keys "$backup" || continue
+        expired=$(echo "$expired" | sed "/^$backup/d")
+        spared=$((spared + 1))
+    done
     for file in $(echo "$expired" | grep '\.json$') $(echo "$expired" | grep '\.rdb$'); do
         interruptible rclone deletefile "$remote/$file"
         echo "deleted $BACKUP_PATH/$file"
@@ -54,7 +70,9 @@ download() {
     retry list_files
     if [ -z "${BACKUP_NAME-}" ] || ! complete_backups | grep -Fqx -e "$BACKUP_NAME"; then
         echo "set BACKUP_NAME to one of the backups in $BACKUP_PATH:" >&2
-        complete_backups >&2
+        for backup in $(complete_backups); do
+            if has_keys "$backup"; then echo "$backup"; else echo "$backup (no keys)"; fi
+        done >&2
         exit 1
     fi
     interruptible rclone copy "$remote/$BACKUP_NAME" /scratch/backup
