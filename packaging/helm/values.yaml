@@ -46,7 +46,8 @@ imagePullSecrets: []
 auth:
   # -- A Secret with the keys password, replication-password and cluster-secret, and for the
   # ServiceMonitor metrics-password. By default the chart generates one, and upgrades keep it.
-  # The optional key cluster-secret-alternate serves to rotate cluster-secret.
+  # The optional keys cluster-secret-alternate and replication-password-alternate serve to rotate
+  # those two.
   # Pods read the Secret at their start, so change it only with the procedures in
   # docs/operating/kubernetes-maintenance.md.
   existingSecret: ""
@@ -106,7 +107,8 @@ backup:
   timeZone: ""
   # -- Start no scheduled backups. Jobs that you create still run.
   suspend: false
-  # -- The number of complete backups that stay in the bucket.
+  # -- The number of complete backups that stay in the bucket. Backups without keys never displace
+  # backups with keys.
   keep: 7
   # -- How often a failed backup is repeated in a new pod, and the time limit for all its attempts.
   retries: 2

@@ -62,5 +62,12 @@ class Login:
         with closing(self.connect(ip, port)) as connection:
             return connection.call(*arguments)
 
+    def is_refused(self, ip: str) -> bool:
+        try:
+            self.call(ip, "PING")
+        except Failed as error:
+            return str(error).startswith("WRONGPASS")
+        return False
+
     def info(self, ip: str, *sections: str) -> dict[str, str]:
         return dict(line.split(":", 1) for line in self.call(ip, "INFO", *sections).splitlines() if ":" in line)

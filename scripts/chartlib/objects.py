@@ -6,7 +6,7 @@ from typing import Any
 import yaml  # type: ignore[import-untyped]
 
 from chartlib.helm import template
-from chartlib.tools import Json
+from chartlib.tools import CHART, Json, run
 
 DIGEST = "sha256:" + "0123456789abcdef" * 4
 IDS = {"runAsUser", "runAsGroup", "fsGroup"}
@@ -205,9 +205,38 @@ def check_backlogs() -> None:
         expect([it.split()[1] for it in lines if it.startswith("repl-backlog-size ")], [size])
 
 
+def check_affinity(defaults: Json) -> None:
+    """The chart adds its anti-affinity to a user's affinity, unless that has one."""
+    default = node_pod(defaults)["spec"]["affinity"]
+    (rule,) = default["podAntiAffinity"]["preferredDuringSchedulingIgnoredDuringExecution"]
+    selector = defaults["StatefulSet/redpoll"]["spec"]["selector"]
+    expect(rule["podAffinityTerm"], {"topologyKey": "kubernetes.io/hostname", "labelSelector": selector})
+    required = {"requiredDuringSchedulingIgnoredDuringExecution": [{"topologyKey": "rack"}]}
+    cases: list[tuple[Json, Json]] = [
+        ({"podAffinity": required}, {"podAffinity": required} | default),
+        ({"podAntiAffinity": required}, {"podAntiAffinity": required}),
+        ({"podAntiAffinity": {}}, {"podAntiAffinity": {}}),
+    ]
+    for own, expected in cases:
+        expect(node_pod(template({"affinity": own}))["spec"]["affinity"], expected)
+
+
+def check_notes() -> None:
+    """The notes of an installation name its StorageClass and its image."""
+    for values, texts in [
+        ("image.tag=own", ["of the default StorageClass", "pull redpoll:own."]),
+        (f"persistence.storageClass=fast,image.digest={DIGEST}", ["StorageClass fast.", DIGEST]),
+    ]:
+        output = run("helm", "install", "redpoll", CHART, "--dry-run=client", "--set", values)
+        notes = output.split("\nNOTES:\n")[1]
+        assert all(it in notes for it in texts), notes
+
+
 def check_objects() -> None:
     defaults = template({})
     check_defaults(defaults)
+    check_affinity(defaults)
+    check_notes()
     # Turning backups on restarts no pod.
     expect(node_pod(template({"backup": SWITCHES["backup"]})), node_pod(defaults))
     additions = template(ADDITIONS)

@@ -80,7 +80,7 @@ def expect_pending(kubelet: Kubelet, count: int, reason: str) -> None:
 
 def check_strict_spread(kubelet: Kubelet) -> None:
     strict = block("kubernetes.md", "Spreading the pods", "yaml")
-    for labels in [], ["zone-a", "zone-a", "zone-b"]:
+    for labels in [], ["zone-a"], ["zone-a", "zone-a", "zone-b"]:
         print(f"redpoll: the strict variant, in the zones {labels}")
         # Without the chart's anti-affinity, only the constraint spreads the pods.
         with in_zones(*labels), installed(kubelet, strict, "--set=preset=cache",

@@ -117,18 +117,33 @@ def maintenance(kubelet: Kubelet) -> None:
     run("kubectl", "delete", "secret", "redpoll")
 
 
+def rotate(release: Release, key: str) -> tuple[str, str]:
+    """Returns the old and the new value of this key of the Secret."""
+    old = decode(release.kubelet.api.get("secrets", "redpoll"))[key]
+    with release.step(f"rotate {key}"):
+        maintain("Rotating the cluster's secret or the replication password", key=key)
+    with release.step("upgrade after the rotation"):
+        run(*release.upgrade, "podDisruptionBudget.enabled=false")
+    new = decode(release.kubelet.api.get("secrets", "redpoll"))[key]
+    assert new != old
+    return old, new
+
+
+def rotate_replication_password(release: Release) -> None:
+    old, new = rotate(release, "replication-password")
+    for container in release.kubelet.containers.values():
+        assert Login(new, user="replication").call(container.ip, "PING") == "PONG"
+        for password in old, "":
+            assert Login(password, user="replication").is_refused(container.ip)
+
+
 def rotation(kubelet: Kubelet) -> None:
     """It uses a cache, which would lose its keys if its pods restarted at once."""
     release = Release(kubelet, "", f"{QUICK},preset=cache", (3, 1))
-    old = decode(kubelet.api.get("secrets", "redpoll"))["cluster-secret"]
-    with release.step("rotate cluster-secret"):
-        maintain("Rotating the cluster's secret")
-    with release.step("upgrade after the rotation"):
-        run(*release.upgrade, "podDisruptionBudget.enabled=false")
-    new = decode(kubelet.api.get("secrets", "redpoll"))["cluster-secret"]
-    assert new != old
+    _, new = rotate(release, "cluster-secret")
     for container in kubelet.containers.values():
         for name, value in ("cluster-secret", new), ("cluster-secret-alternate", ""):
             assert release.login.call(container.ip, "CONFIG", "GET", name)[1] == value, name
+    rotate_replication_password(release)
     lose_first_host(release, is_cache=True)
     release.uninstall()

@@ -131,7 +131,7 @@ def check_variant(engine: Engine, values: Json, pods: int, settings: dict[str, s
     certificates = engine.work / "certificates"
     objects["secrets", "certificates"] = secret({it.name: it.read_text() for it in certificates.iterdir()})
     keys = ["password", "replication-password", "metrics-password", "cluster-secret"]
-    keys += ["cluster-secret-alternate", "other"]
+    keys += ["cluster-secret-alternate", "replication-password-alternate", "other"]
     objects["secrets", "logins"] = secret({key: key + AWKWARD_PASSWORD for key in keys})
     assert objects["statefulsets", "redpoll"]["spec"]["replicas"] == pods, values
 
@@ -144,6 +144,9 @@ def check_variant(engine: Engine, values: Json, pods: int, settings: dict[str, s
     replication = Login(passwords["replication-password"], login.certificates, "replication")
     found = {name: replication.call(node.ip, "CONFIG", "GET", name)[1] for name in settings}
     assert found == settings, found
+    # The generated Secret has no alternate password, which must not allow the empty one.
+    alternate = passwords.get("replication-password-alternate", "")
+    assert Login(alternate, login.certificates, "replication").is_refused(node.ip) == (not alternate)
     login.connect(node.ip, GATEWAY_PORT).close()
     Login(passwords["metrics-password"], login.certificates, "metrics").info(node.ip, "server")
     for name, user in values.get("auth", {}).get("users", {}).items():

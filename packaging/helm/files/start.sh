@@ -11,6 +11,10 @@ metrics_login=off
 [ -z "${METRICS_PASSWORD-}" ] || metrics_login="on \">$(escape "$METRICS_PASSWORD")\""
 : "${REDISCLI_AUTH:?the password in the Secret is empty}" "${REPLICATION_PASSWORD:?}"
 
+# While the replication password changes, the user has both the old and the new one.
+alternate=${REPLICATION_PASSWORD_ALTERNATE-}
+alternate_rule=${alternate:+"\">$(escape "$alternate")\""}
+
 # The users of auth.users, from the variables ACL_USER_0, ACL_PASSWORD_0 and so on.
 users='' index=0
 while user=$(printenv "ACL_USER_$index"); do
@@ -30,7 +34,7 @@ cluster-secret-alternate "$(escape "${CLUSTER_SECRET_ALTERNATE-}")"
 requirepass "$(escape "$REDISCLI_AUTH")"
 primaryuser replication
 primaryauth "$(escape "$REPLICATION_PASSWORD")"
-user replication on ">$(escape "$REPLICATION_PASSWORD")" ~* &* +@all
+user replication on ">$(escape "$REPLICATION_PASSWORD")" $alternate_rule ~* &* +@all
 user metrics $metrics_login +info
 $users
 ${POD_DIRECTIVES-}

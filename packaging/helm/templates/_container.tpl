@@ -26,6 +26,8 @@ env:
     valueFrom: { secretKeyRef: { name: {{ $secret }}, key: password } }
   - name: REPLICATION_PASSWORD
     valueFrom: { secretKeyRef: { name: {{ $secret }}, key: replication-password } }
+  - name: REPLICATION_PASSWORD_ALTERNATE
+    valueFrom: { secretKeyRef: { name: {{ $secret }}, key: replication-password-alternate, optional: true } }
   - name: METRICS_PASSWORD
     valueFrom: { secretKeyRef: { name: {{ $secret }}, key: metrics-password, optional: true } }
   - name: CLUSTER_SECRET

@@ -38,7 +38,7 @@ spec:
       priorityClassName: {{ quote . }}
       {{- end }}
       affinity:
-        {{- include "redpoll.affinity" . | nindent 8 }}
+        {{- include "redpoll.affinity" . | trim | nindent 8 }}
       topologySpreadConstraints:
         {{- range .Values.topologySpreadConstraints }}
         - labelSelector:
