@@ -5,9 +5,10 @@ from functools import partial
 
 from chartlib.client import GATEWAY_PORT, Login
 from chartlib.container import decode
-from chartlib.hosts import HOSTS, STORAGE_CLASS
+from chartlib.hosts import HOSTS, STORAGE_CLASS, unequal_load
 from chartlib.kubelet import Kubelet
 from chartlib.manual import follow
+from chartlib.placement import check_spread
 from chartlib.release import Release
 from chartlib.tools import CHART, Json, eventually, expect_refusal, run
 
@@ -26,13 +27,28 @@ def claim_sizes(kubelet: Kubelet) -> list[str]:
     return [it["spec"]["resources"]["requests"]["storage"] for it in claims(kubelet).values()]
 
 
+def move_pods(release: Release) -> None:
+    """Spreads a shard whose pods are all on the first host."""
+    placement = release.kubelet.placement()
+    assert set(placement.values()) == {HOSTS[0]}, placement
+    run("kubectl", "cordon", HOSTS[0])
+    for pod in sorted(placement)[1:]:
+        with release.step(f"move {pod}"):
+            maintain("Replacing a volume", pod=pod)
+    run("kubectl", "uncordon", HOSTS[0])
+    check_spread(release)
+
+
 def upgrade(kubelet: Kubelet) -> None:
     """From the chart of 0.2.0, with `--reuse-values`, to the values that it lacks."""
     old = kubelet.engine.work / "chart-0.2.0.tgz"
     run("git", "archive", "--prefix=redpoll/", "--output", old, f"{RELEASE_0_2_0}:{CHART}")
-    release = Release(kubelet, "upgrade", QUICK, (1, 2), chart=str(old))
-    with release.step("upgrade the chart"):
-        run(*release.upgrade, QUICK)
+    # That chart lets the load decide, and the local volumes keep the pods on their host.
+    with unequal_load():
+        release = Release(kubelet, "upgrade", QUICK, (1, 2), chart=str(old))
+        with release.step("upgrade the chart"):
+            run(*release.upgrade, QUICK)
+        move_pods(release)
     run("kubectl", "create", "secret", "generic", "app", "--from-literal=password=of-the-app")
     with release.step("turn on newer values"):
         run(*release.upgrade, "auth.users.app.rules=~* +get,auth.users.app.existingSecret=app,"
@@ -60,12 +76,17 @@ def lose_first_host(release: Release, is_cache: bool) -> None:
     """The worst case: all its pods are primaries, which in a cache are the majority."""
     kubelet, host = release.kubelet, HOSTS[0]
     pods = [pod for pod, its_host in kubelet.placement().items() if its_host == host]
-    with release.step("gather primaries on one host"):
+    survivor = next(it.ip for pod, it in kubelet.containers.items() if pod not in pods)
+    configure = partial(release.login.call, survivor, "CONFIG", port=GATEWAY_PORT)
+    with release.step("lose a host of primaries with its volumes", is_crash=True,
+                      is_outage=is_cache, may_lose=is_cache):
+        # The autopilot would spread the primaries again.
+        configure("SET", "autopilot-paused", "yes")
         for pod in pods:
             promote(release, pod)
-    replicas = [it[1] for it in release.slot_owners() if it[0] in pods]
-    with release.step("lose that host with its volumes", is_crash=True, is_outage=is_cache,
-                      may_lose=is_cache):
+        eventually("the old primaries replicate", lambda: release.is_redundant()
+                   and {it[0] for it in release.slot_owners()} >= set(pods))
+        replicas = [it[1] for it in release.slot_owners() if it[0] in pods]
         lost_at = release.writer.latest_at
         kubelet.lose_pods(pods)
         if is_cache:
@@ -76,6 +97,7 @@ def lose_first_host(release: Release, is_cache: bool) -> None:
                 promote(release, pod, "TAKEOVER")
         eventually("other pods are the primaries",
                    lambda: all(it[0] for it in release.slot_owners()))
+        configure("UNSET", "autopilot-paused")
         maintain("A lost host", 0, host=host)
         for pod in pods:
             maintain("A lost host", 1, pod=pod)
