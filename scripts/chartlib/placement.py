@@ -21,7 +21,9 @@ QUICK_STOP = "preStopSeconds=0,config.shutdown-timeout=0"
 def check_spread(release: Release) -> None:
     """No two pods of a shard share a host."""
     host_of = release.kubelet.placement()
-    for pods in release.slot_owners():
+    shards = release.slot_owners()
+    print("  the hosts of each shard:", *([host_of[pod] for pod in pods] for pods in shards))
+    for pods in shards:
         assert len({host_of[pod] for pod in pods}) == len(pods), f"{pods} share a host: {host_of}"
 
 

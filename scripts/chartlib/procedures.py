@@ -8,6 +8,7 @@ from chartlib.container import decode
 from chartlib.hosts import HOSTS, STORAGE_CLASS, unequal_load
 from chartlib.kubelet import Kubelet
 from chartlib.manual import follow
+from chartlib.objects import expect
 from chartlib.placement import check_spread
 from chartlib.release import Release
 from chartlib.tools import CHART, Json, eventually, expect_refusal, run
@@ -31,12 +32,29 @@ def move_pods(release: Release) -> None:
     """Spreads a shard whose pods are all on the first host."""
     placement = release.kubelet.placement()
     assert set(placement.values()) == {HOSTS[0]}, placement
-    run("kubectl", "cordon", HOSTS[0])
+    warning = f"all its replicas are in zone {HOSTS[0]}"
+
+    def warns() -> bool:
+        return any(warning in it["autopilot_reason"] for it in release.infos().values())
+
+    eventually("the autopilot warns of the shared host", warns)
     for pod in sorted(placement)[1:]:
+        occupied = {host for other, host in release.kubelet.placement().items() if other != pod}
         with release.step(f"move {pod}"):
+            run("kubectl", "cordon", *occupied)
             maintain("Replacing a volume", pod=pod)
-    run("kubectl", "uncordon", HOSTS[0])
+            run("kubectl", "uncordon", *occupied)
     check_spread(release)
+    eventually("the warning ends", lambda: not warns())
+
+
+def lasting_state(release: Release) -> Json:
+    """The user's values, the passwords and the volumes, which an upgrade must keep."""
+    return {
+        "values": run("helm", "get", "values", release.name),
+        "passwords": release.kubelet.api.get("secrets", release.name)["data"],
+        "volumes": {name: it["spec"]["volumeName"] for name, it in claims(release.kubelet).items()},
+    }
 
 
 def upgrade(kubelet: Kubelet) -> None:
@@ -46,8 +64,10 @@ def upgrade(kubelet: Kubelet) -> None:
     # That chart lets the load decide, and the local volumes keep the pods on their host.
     with unequal_load():
         release = Release(kubelet, "upgrade", QUICK, (1, 2), chart=str(old))
+        before = lasting_state(release)
         with release.step("upgrade the chart"):
             run(*release.upgrade, QUICK)
+        expect(lasting_state(release), before)
         move_pods(release)
     run("kubectl", "create", "secret", "generic", "app", "--from-literal=password=of-the-app")
     with release.step("turn on newer values"):
