@@ -66,7 +66,7 @@
   {{- if ne (get . "redpoll/preset") (include "redpoll.preset" $) }}
     {{- fail (printf "the preset cannot change: set preset=%s, or install another release" (get . "redpoll/preset")) }}
   {{- else if ne (get . "redpoll/tls") (empty $.Values.tls.existingSecret | ternary "no" "yes") }}
-    {{- fail "a rolling update cannot turn TLS on or off: see docs/operating/kubernetes-maintenance.md" }}
+    {{- fail "a rolling update cannot turn TLS on or off, and a restart of all pods empties a cache: see docs/operating/kubernetes-maintenance.md" }}
   {{- else if lt (int $.Values.spares) $leaving }}
     {{- fail (printf "this would remove pods that have data: first upgrade with spares=%d, and wait for autopilot_state:ok" $leaving) }}
   {{- end }}
