@@ -114,6 +114,9 @@ def check_missing_storage_class(kubelet: Kubelet) -> None:
     with installed(kubelet, ""):
         expect_pending(kubelet, 3, "unbound immediate PersistentVolumeClaims")
         follow("kubernetes.md", "If the pods do not start", name=STORAGE_CLASS)
+        # The scheduler's first retry can still see the claims without a class. Its next one
+        # follows after five minutes.
+        eventually("the pods start", lambda: len(kubelet.containers) == 3, 6 * 60)
         expect_placement(kubelet, 1, 1, 1)
 
 
