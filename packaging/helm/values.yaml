@@ -176,7 +176,7 @@ podDisruptionBudget:
 
 # -- What each shard is spread over: `zone` or `host`. A pod without the label
 # topology.kubernetes.io/zone, as before Kubernetes 1.35, uses its host in either case.
-# Set `host` if all pods are in one zone.
+# Set `host` if the hosts are in fewer than three zones.
 failureDomain: zone
 # -- The chart adds the labelSelector. These defaults apply only to hosts that have a zone label.
 # The manual has a strict variant.
