@@ -78,9 +78,7 @@ fn shutdown_without_a_wait_has_a_replica_emptied_only_if_it_is_behind() {
         primary.stop();
         let replica = &fleet.nodes[shard[1]];
         if is_behind {
-            eventually("the replica is empty", || {
-                replica.client().run("DBSIZE").to_string() == "0"
-            });
+            eventually("the replica is empty", || replica.client().run("DBSIZE").int() == 0);
             replica.client().check("CLIENT UNPAUSE => +OK");
         }
         eventually("the replica serves", || serves(replica, key));

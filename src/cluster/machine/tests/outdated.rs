@@ -93,7 +93,7 @@ fn mark_is_repeated_on_a_new_link() {
         let link = fixture.node(id('c')).and_then(|it| it.gossip.outbound).expect("a link");
         fixture.step(Input::Closed { link });
         fixture.actions.clear();
-        fixture.advance_clock(Millis(500), "bcd");
+        fixture.connect(id('c'));
         assert_eq!(has_reported_e(&mut fixture, 'c'), is_marked);
     }
 }
