@@ -1,7 +1,7 @@
 //! This node's dataset as the driver reports it, and the validity of a replica's data.
 
 use super::Context;
-use crate::base::Millis;
+use crate::base::{Millis, SlotSet};
 use crate::cluster::frame::{Contents, NodeFlags};
 
 /// The time in which a process that was paused reads what its link has buffered.
@@ -19,6 +19,9 @@ pub struct Dataset {
     pub age: Millis,
     /// When `age` was reported, the primary's header on the bus had a higher offset than this node.
     pub is_behind: bool,
+    /// Until replication has switched to the primary role: the slots whose keys this node has
+    /// dropped. The old primary's stream may still write to them, so they are dropped again.
+    pub dropped_while_promoting: Option<SlotSet>,
     /// The offset and the time of the stream's latest progress. Unlike `age`, it ignores a link's
     /// timeout, and bytes that have waited for a paused process. Neither makes the data any newer.
     progress: Option<(u64, Millis)>,

@@ -174,6 +174,8 @@ impl Machine {
             Input::Saved { number, is_done } => self.on_saved(number, is_done),
             Input::Promoted => {
                 cx.persisted.on_promoted();
+                let dropped = cx.dataset.dropped_while_promoting.take();
+                cx.drop_keys(dropped.iter().flat_map(SlotSet::iter));
                 self.announce_claims();
             }
             Input::Migration { job, event } => export::on_event(&mut self.parts(), job, event),
@@ -218,6 +220,9 @@ impl Machine {
         if !self.cx.lost_slots().is_empty() {
             self.by_epoch.record_early_losses(&self.cx);
             let lost = self.log.take_deletable_slots(&mut self.cx);
+            if let Some(dropped) = &mut self.cx.dataset.dropped_while_promoting {
+                *dropped = dropped.union(&lost);
+            }
             out.extend((!lost.is_empty()).then_some(Action::DropSlotKeys(lost)));
         }
         self.cx.flush(out);

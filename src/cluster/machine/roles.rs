@@ -92,6 +92,7 @@ impl Machine {
         self.cx.table.promote(self.cx.my_id(), self.cx.now);
         self.bridge.cancel_move();
         self.cx.emit(Action::StopReplicating);
+        self.cx.dataset.dropped_while_promoting.get_or_insert_default();
         self.cx.save();
         self.cx.refresh_state();
     }

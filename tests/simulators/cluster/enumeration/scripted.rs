@@ -23,6 +23,11 @@ fn a_cache_recovers_from_losing_the_target_of_a_first_slot() {
 }
 
 #[test]
+fn a_new_primary_keeps_no_key_of_a_slot_that_it_lost_during_its_promotion() {
+    recovers("Cache Shrinking; ForcedFailover of actor at export: Begin #1");
+}
+
+#[test]
 fn a_forgotten_heir_does_not_serve_beside_its_successor() {
     recovers("Cache GivingUp; Absence of actor at took GiveUp #1");
 }
