@@ -33,7 +33,7 @@ fn create_names_every_refused_node_and_resumes_only_its_own_plan() {
     done(&create(&nodes));
     cluster.wait_until_up();
     let repeated = run(&create(&nodes));
-    assert!(repeated.code == 1 && !repeated.err.contains("RESET"), "{repeated:?}");
+    assert!(repeated.code == 1 && repeated.err.contains("it is up"), "{repeated:?}");
 }
 
 #[test]

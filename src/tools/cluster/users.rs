@@ -53,14 +53,19 @@ fn canonical(rules: &Argv) -> String {
     for run in rules.chunk_by_mut(|a, b| kind(a).is_some() && kind(a) == kind(b)) {
         run.sort();
     }
-    // Redis 7.0 lists `-@dangerous` as single commands, and lacks this internal one.
-    rules.push(b"-trimslots".to_vec());
     let catalog = &Table::get().catalog;
-    let mut user = User::new(catalog, 0, b"", false);
-    if user.apply_all(catalog, &rules, false).is_ok() {
-        rules = user.describe(catalog);
-    }
-    rules.join(&b' ').escape_ascii().to_string()
+    let describe = |last: &[u8]| {
+        let mut rules = [&rules[..], &[last.to_vec()]].concat();
+        let mut user = User::new(catalog, 0, b"", false);
+        if user.apply_all(catalog, &rules, false).is_ok() {
+            rules = user.describe(catalog);
+        }
+        rules.join(&b' ').escape_ascii().to_string()
+    };
+    // Redis 7.0 lacks the internal TRIMSLOTS, and can list a category as single commands. So that
+    // command gets the permission with which the description need not name it.
+    let allowed = describe(b"+trimslots");
+    if allowed.contains("trimslots") { describe(b"-trimslots") } else { allowed }
 }
 
 /// Whether these are the users of a server that was never configured.
