@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Builds the guest's kernel, initrd and disk: Debian 12 with Docker and Python. Needs root.
+# Builds the guest's kernel, initrd and disk: Debian 12 with Docker, Python and what a kubelet needs.
+# Needs root.
 #
 #   disk.sh DEBIAN_ROOT DIRECTORY
 set -euo pipefail
@@ -29,7 +30,7 @@ add_packages initramfs-tools
 echo MODULES=list >"$root/etc/initramfs-tools/conf.d/modules"
 printf '%s\n' virtio_pci virtio_blk crc32c_generic ext4 9pnet_virtio 9p \
     >>"$root/etc/initramfs-tools/modules"
-add_packages linux-image-amd64 docker.io iproute2 python3
+add_packages linux-image-amd64 docker.io iproute2 python3 containernetworking-plugins catatonit
 
 # The rest of the start comes from the host, so that a change to it needs no new disk.
 mkdir "$root/shared"
