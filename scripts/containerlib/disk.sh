@@ -27,10 +27,11 @@ mv "$directory/base.tar" "$root/"
 
 # A small initrd boots sooner under emulation.
 add_packages initramfs-tools
-echo MODULES=list >"$root/etc/initramfs-tools/conf.d/modules"
+printf '%s\n' MODULES=list BUSYBOX=n >"$root/etc/initramfs-tools/conf.d/modules"
 printf '%s\n' virtio_pci virtio_blk crc32c_generic ext4 9pnet_virtio 9p \
     >>"$root/etc/initramfs-tools/modules"
-add_packages linux-image-amd64 docker.io iproute2 python3 containernetworking-plugins catatonit
+add_packages linux-image-amd64 docker.io iproute2 python3 \
+    containernetworking-plugins catatonit busybox-static
 
 # The rest of the start comes from the host, so that a change to it needs no new disk.
 mkdir "$root/shared"

@@ -5,22 +5,23 @@ import os
 import re
 import shutil
 import socket
-import tarfile
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
+from chartlib.container import NETWORK
 from chartlib.control_plane import ControlPlane, create
 from chartlib.tools import eventually, run
 
 NAME = "guest"
-ADDRESS = "10.0.0.1"
-POD_NETWORK = "10.244.0.0/24"
+# The host's address is also the pods' default gateway.
+ADDRESS = str(NETWORK[1])
 KUBECONFIG = "--kubeconfig=../.kube/config"
 CNI = {
     "cniVersion": "1.0.0",
     "name": "pods",
     "plugins": [{
         "type": "ptp",
-        "ipam": {"type": "host-local", "subnet": POD_NETWORK, "routes": [{"dst": "0.0.0.0/0"}]},
+        "ipam": {"type": "host-local", "subnet": str(NETWORK), "routes": [{"dst": "0.0.0.0/0"}]},
     }],
 }
 
@@ -29,12 +30,13 @@ def start_host() -> ControlPlane:
     # The shared directory has no page cache, so a program would be read again at each start.
     shutil.copytree("bin", "/usr/local/bin", dirs_exist_ok=True)
     os.environ["PATH"] += ":/usr/local/bin"
+    os.environ["DOCKER_BUILDKIT"] = "1"
     set_up_network()
     import_pause_image()
     api = ControlPlane(Path.home(), ADDRESS)
     api.spawn("kubelet", f"""{KUBECONFIG} --node-ip={ADDRESS} --cgroup-driver=cgroupfs
         --cluster-dns={ADDRESS} --cluster-domain=cluster.local --resolv-conf=""")
-    api.spawn("kube-proxy", f"{KUBECONFIG} --proxy-mode=iptables --cluster-cidr={POD_NETWORK}")
+    api.spawn("kube-proxy", f"{KUBECONFIG} --proxy-mode=iptables --cluster-cidr={NETWORK}")
     eventually("the host is ready",
                lambda: run("kubectl", "wait", "--for=condition=ready", f"node/{NAME}"), pause=5)
     return api
@@ -44,7 +46,7 @@ def set_up_network() -> None:
     socket.sethostname(NAME)
     Path("/etc/hosts").write_text(f"127.0.0.1 localhost\n{ADDRESS} {NAME}\n")
     run("ip", "link", "add", "host", "up", "type", "dummy")
-    run("ip", "address", "add", f"{ADDRESS}/24", "dev", "host")
+    run("ip", "address", "add", f"{ADDRESS}/32", "dev", "host")
     # A packet for a Service needs a route before kube-proxy's rules can redirect it.
     run("ip", "route", "add", "default", "dev", "host")
     # Docker has set this policy to DROP, which would separate the pods.
@@ -56,9 +58,16 @@ def set_up_network() -> None:
 def import_pause_image() -> None:
     """Makes the image that holds a pod's namespaces, under the name that containerd would pull."""
     (image,) = re.findall(r'sandbox_image = "(.*)"', run("containerd", "config", "dump"))
-    with tarfile.open("/tmp/pause.tar", "w", dereference=True) as archive:
-        archive.add("/usr/bin/catatonit", "catatonit")
-    run("docker", "import", "--change", 'ENTRYPOINT ["/catatonit", "-P"]', "/tmp/pause.tar", image)
+    make_image(image, ["catatonit"], 'ENTRYPOINT ["catatonit", "-P"]')
+
+
+def make_image(image: str, programs: list[str], instruction: str) -> None:
+    """Makes an image from static programs of the guest, and one further line of a Dockerfile."""
+    with TemporaryDirectory() as context:
+        for program in programs:
+            shutil.copy(shutil.which(program) or program, context)
+        dockerfile = f"FROM scratch\nCOPY . /bin/\n{instruction}\n"
+        run("docker", "build", "--file=-", "--tag", image, context, stdin=dockerfile)
     import_image(image)
 
 

@@ -7,7 +7,8 @@ from contextlib import contextmanager
 
 from chartlib.client import Login
 from chartlib.control_plane import ControlPlane
-from chartlib.tools import Failed, Json, background, eventually
+from chartlib.manual import follow
+from chartlib.tools import Failed, Json, background, eventually, run
 from chartlib.writer import Tally, Writer
 
 NAME = "redpoll"
@@ -15,7 +16,9 @@ SECONDS = 600
 
 
 class Release:
-    def __init__(self, api: ControlPlane, password: str) -> None:
+    def __init__(self, api: ControlPlane) -> None:
+        *info, password = follow("kubernetes.md", "Install", 2).splitlines()
+        assert any(it.startswith("autopilot_state:") for it in info), info
         self.api, self.login = api, Login(password)
         service = api.get("services", NAME)["spec"]
         self.address: tuple[str, int] = service["clusterIP"], service["ports"][0]["port"]
@@ -31,7 +34,8 @@ class Release:
     def watch_pods(self) -> None:
         """Reads every event, because a deleted pod shows its exit code only for a moment."""
         ended: set[str] = set()
-        for line in self.api.request("GET", "pods", "?watch=1&timeoutSeconds=86400"):
+        query = "?watch=1&timeoutSeconds=86400&labelSelector=app.kubernetes.io/name=redpoll"
+        for line in self.api.request("GET", "pods", query):
             pod = json.loads(line)["object"]
             self.pods[pod["metadata"]["name"]] = pod
             for status in pod["status"].get("containerStatuses", []):
@@ -96,3 +100,9 @@ class Release:
         if not any(exit_codes):
             assert not tally.error_replies, tally.error_replies[:10]
             assert not self.failed_connections, self.failed_connections[:10]
+
+    def uninstall(self) -> None:
+        self.writer.is_stopped = True
+        run("helm", "uninstall", NAME)
+        # Kubernetes deletes a claim only after its pod has stopped.
+        run("kubectl", "delete", "pvc", "--all", f"--timeout={SECONDS}s")
