@@ -34,9 +34,10 @@ class Release:
     def watch_pods(self) -> None:
         """Reads every event, because a deleted pod shows its exit code only for a moment."""
         ended: set[str] = set()
-        query = "?watch=1&timeoutSeconds=86400&labelSelector=app.kubernetes.io/name=redpoll"
+        query = "?watch=1&resourceVersion=0&timeoutSeconds=86400&labelSelector=app.kubernetes.io/name=redpoll"
         for line in self.api.request("GET", "pods", query):
             pod = json.loads(line)["object"]
+            assert pod["kind"] == "Pod", pod
             self.pods[pod["metadata"]["name"]] = pod
             for status in pod["status"].get("containerStatuses", []):
                 for state in status["state"], status["lastState"]:
