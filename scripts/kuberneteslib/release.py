@@ -58,8 +58,8 @@ class Release:
                 self.failed_connections.append(repr(error))
             time.sleep(0.25)
 
-    def container(self, pod: str) -> Json:
-        return dict(self.pods[pod]["status"]["containerStatuses"][0])
+    def container_id(self, pod: str) -> str:
+        return str(self.pods[pod]["status"]["containerStatuses"][0]["containerID"])
 
     def infos(self) -> dict[str, dict[str, str]]:
         ips = {name: it["status"].get("podIP") for name, it in self.pods.copy().items()}
@@ -78,15 +78,17 @@ class Release:
                 and all(info["autopilot_state"] == "ok" for info in self.infos().values()))
 
     @contextmanager
-    def step(self, title: str, exit_codes: list[int]) -> Iterator[None]:
+    def step(self, title: str, exit_codes: list[int], may_lose: bool = False) -> Iterator[None]:
         """Waits for the desired shape after the body, and checks what the clients have seen.
 
         `exit_codes` are those of the containers that the body ends. Any but 0 means a crash.
+        `may_lose` allows the loss of writes, except those from over a second before the step.
         """
         print(f"== {title}")
         self.writer.tally = tally = Tally()
         self.exit_codes, self.failed_connections = {}, []
         started_at = time.monotonic()
+        older = {key for key, at in self.writer.acknowledged.copy().items() if at < started_at - 1}
         yield
         eventually("the containers end", lambda: len(self.exit_codes) >= len(exit_codes), SECONDS)
         eventually("the pods are ready, and the autopilot reports ok", self.is_settled, SECONDS, pause=2)
@@ -96,7 +98,7 @@ class Release:
         print(f"  {settled_at - started_at:.0f} s; writes kept: {len(self.writer.acknowledged)}, "
               f"lost: {len(lost)}; error replies: {len(tally.error_replies)}; "
               f"failed connections: {len(self.failed_connections)}; longest gap: {tally.longest_gap:.1f} s")
-        assert not lost, f"acknowledged writes are lost: {lost[:10]}"
+        assert not lost or (may_lose and older.isdisjoint(lost)), f"acknowledged writes are lost: {lost[:10]}"
         assert list(self.exit_codes.values()) == exit_codes, self.exit_codes
         if not any(exit_codes):
             assert not tally.error_replies, tally.error_replies[:10]

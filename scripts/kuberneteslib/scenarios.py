@@ -58,7 +58,7 @@ def disturb_durable(release: Release) -> None:
         assert "Ready to accept connections" in run("kubectl", "logs", f"{NAME}-0")
     expect_maxmemory(release, 768)
     with release.step("kill the primary's container", exit_codes=[KILLED]):
-        host.kill_container(release.container(release.primary())["containerID"])
+        host.kill_container(release.container_id(release.primary()))
     with release.step("raise the memory limit in a rolling update", exit_codes=[0] * 3):
         upgrade("resources.limits.memory=1536Mi")
     expect_maxmemory(release, 1152)
@@ -94,6 +94,15 @@ def restore_into_cache(storage: Storage, backup: str, keys: list[str]) -> None:
     assert execute("redis-cli", "-p", "6380", "MGET", "greeting", *keys).split() == ["hello", *keys]
 
 
+def disturb_cache(release: Release) -> None:
+    with release.step("raise the cache's memory limit in a rolling update", exit_codes=[0] * 6):
+        upgrade("resources.limits.memory=640Mi")
+    expect_maxmemory(release, 480)
+    # The kubelet restarts the node at once and without keys, which its replica must not copy.
+    with release.step("kill a primary's container", exit_codes=[KILLED], may_lose=True):
+        host.kill_container(release.container_id(release.primary()))
+
+
 def run_all(api: ControlPlane) -> None:
     # Three durable pods, one replacement, and the cache.
     host.add_volumes(3 + 1 + 6)
@@ -108,8 +117,5 @@ def run_all(api: ControlPlane) -> None:
     storage.stop()
 
     # The cache's writer uses the same keys, so the restored ones could hide a lost write.
-    execute("redis-cli", "-p", "6380", "FLUSHALL")
-    cache = Release(api)
-    with cache.step("raise the cache's memory limit in a rolling update", exit_codes=[0] * 6):
-        upgrade("resources.limits.memory=640Mi")
-    expect_maxmemory(cache, 480)
+    assert execute("redis-cli", "-p", "6380", "FLUSHALL") == "OK\n"
+    disturb_cache(Release(api))
