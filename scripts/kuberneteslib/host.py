@@ -58,15 +58,14 @@ def set_up_network() -> None:
 def import_pause_image() -> None:
     """Makes the image that holds a pod's namespaces, under the name that containerd would pull."""
     (image,) = re.findall(r'sandbox_image = "(.*)"', run("containerd", "config", "dump"))
-    make_image(image, ["catatonit"], 'ENTRYPOINT ["catatonit", "-P"]')
+    make_image(image, ["/usr/bin/catatonit"], 'ENTRYPOINT ["catatonit", "-P"]')
 
 
-def make_image(image: str, programs: list[str], instruction: str) -> None:
-    """Makes an image from static programs of the guest, and one further line of a Dockerfile."""
+def make_image(image: str, files: list[str], instruction: str) -> None:
+    """Makes an image from files of the guest, and one further line of a Dockerfile."""
     with TemporaryDirectory() as context:
-        for program in programs:
-            shutil.copy(shutil.which(program) or program, context)
-        dockerfile = f"FROM scratch\nCOPY . /bin/\n{instruction}\n"
+        run("cp", "--dereference", "--parents", *files, context)
+        dockerfile = f"FROM scratch\nCOPY . /\n{instruction}\n"
         run("docker", "build", "--file=-", "--tag", image, context, stdin=dockerfile)
     import_image(image)
 

@@ -78,7 +78,8 @@ def back_up(release: Release, storage: Storage) -> str:
         # Like rclone's own image, this one has BusyBox's shell and tools.
         cron_job = run("kubectl", "get", f"cronjob/{NAME}-backup", "--output=jsonpath={..image}")
         (image,) = (it for it in cron_job.split() if "rclone" in it)
-        host.make_image(image, ["rclone", "busybox"], 'RUN ["busybox", "--install", "/bin"]')
+        files = ["/usr/local/bin/rclone", "/lib64/ld-linux-x86-64.so.2", "/bin/busybox"]
+        host.make_image(image, files, 'RUN ["busybox", "--install", "/bin"]')
         follow(BACKUPS, "A backup now")
     log = run("kubectl", "logs", "job/backup-now", "--all-containers", "--ignore-errors")
     (name,) = re.findall(r"^uploaded \S+/(\S+)$", log, re.MULTILINE)
