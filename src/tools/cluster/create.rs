@@ -113,7 +113,7 @@ fn suitable_nodes(session: &Session, options: &Options) -> Result<Vec<Candidate>
         let entry = &candidates[0].me.address;
         return Err(ToolError::Failed(format!(
             "{entry} is part of a cluster already: these nodes form the planned cluster, and it \
-             is up. Only if you want to create it anew, run CLUSTER RESET on each node"
+             is up. Only if you want to create it again, run CLUSTER RESET on each node"
         )));
     }
     errors.extend(candidates.iter().filter_map(|node| {
