@@ -66,7 +66,8 @@ impl<'a> Outage<'a> {
         let dead_for = shard.primary.dead_for?;
         let entries = inventory.entries_of(shard.primary.entry.id);
         let listed: SlotSet = entries.flat_map(Entry::each_slot).collect();
-        let claimed = inventory.poll.all().flat_map(|node| node.me.each_slot()).collect();
+        let claimants = inventory.poll.all().filter(|node| !node.has_missed(shard.primary.entry));
+        let claimed = claimants.flat_map(|node| node.me.each_slot()).collect();
         let slots = listed.without(&claimed);
         (!slots.is_empty()).then_some(Outage { inventory, shard, side, dead_for, slots })
     }
@@ -96,7 +97,7 @@ impl<'a> Outage<'a> {
             return None;
         }
         let lost = format!("the lost shard of {}", self.shard.name());
-        if let Some(node) = self.successor().or(self.empty_member()) {
+        if let Some(node) = self.successor().or(self.predecessor()).or(self.empty_member()) {
             return Some(give_up(node, &lost, &self.slots));
         }
         if !self.side.majority.with_namesakes {
@@ -147,6 +148,11 @@ impl<'a> Outage<'a> {
         let id = self.shard.primary.entry.id;
         let shard = self.inventory.entries_of(id).find_map(|entry| entry.shard.as_ref())?;
         self.inventory.live_owners().find(|node| node.me.shard.as_ref() == Some(shard))
+    }
+
+    /// The former owner of the slots, if it has returned and still claims them.
+    fn predecessor(&self) -> Option<&'a Status> {
+        self.inventory.live_owners().find(|node| node.has_missed(self.shard.primary.entry))
     }
 
     /// A replica that can take the slots without keys. There is none while only other nodes reach a

@@ -58,10 +58,13 @@ fn is_owner(member: &Member<'_>, sender: &Status) -> bool {
 /// The node that acts for the live ones: of those that know the most owners and have the fewest
 /// broken links, the one with the lowest slot. That is usually the coordinator, if it is live.
 pub(super) fn sender<'a>(inventory: &Inventory<'a>) -> Option<&'a Status> {
+    let entries = inventory.live().flat_map(Status::entries);
+    let dead: Vec<_> = entries.filter(|it| it.is_failing && it.has_slots()).collect();
     inventory.live().min_by_key(|node| {
+        let has_missed_owner = dead.iter().any(|it| node.has_missed(it));
         let first = node.me.slots.first().map_or(u16::MAX, |range| range.0);
         let broken = node.others.iter().filter(|it| it.is_failing && !inventory.poll.is_dead(it));
-        (Reverse(node.owned_slot_count()), broken.count(), first, node.me.id)
+        (has_missed_owner, Reverse(node.owned_slot_count()), broken.count(), first, node.me.id)
     })
 }
 

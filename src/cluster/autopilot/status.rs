@@ -353,6 +353,16 @@ impl Status {
         self.entry(self.me.primary.unwrap_or(self.me.id))
     }
 
+    /// Whether this node still claims slots that `dead` has taken from it. It has never learned of
+    /// that node, so it ignores the UPDATE messages that would correct it.
+    pub(super) fn has_missed(&self, dead: &Entry) -> bool {
+        let shares_slots = || {
+            let taken: SlotSet = dead.each_slot().collect();
+            self.me.each_slot().any(|slot| taken.contains(slot))
+        };
+        self.me.epoch < dead.epoch && !self.knows(dead.id) && shares_slots()
+    }
+
     pub(super) fn knows(&self, id: NodeId) -> bool {
         self.entry(id).is_some()
     }

@@ -74,7 +74,7 @@ impl Step {
             Step::ForceLead => me.slot_count() == 1 && !node.may_have_keys(),
             Step::Forget(id) => *id != me.id && node.knows(*id),
             Step::TakeOver => me.is_replica && node.may_lead(),
-            Step::DropKeys => me.is_replica && node.too_old_for > 0,
+            Step::DropKeys => me.is_replica && node.local.has_keys,
             Step::GiveUp { slots } => {
                 !slots.is_empty() && (me.has_slots() || !node.may_have_keys())
             }
