@@ -138,6 +138,7 @@ impl Fleet {
         let own = world.stored(node);
         let mut shard: Vec<_> = world.shard_of(node);
         shard.retain(|it| world.is_up(*it) && !has_left_group_of(world.stored(*it), own));
+        shard.retain(|it| !self.has_only_stray_keys(*it));
         let shard: Vec<_> = shard.into_iter().map(|it| world.stored(it)).collect();
         match latest_lists(&shard) {
             _ if shard.iter().all(|it| it.data.lineage() != own.data.lineage()) => {
@@ -148,6 +149,17 @@ impl Fleet {
             None if world.running().into_iter().any(lacks_majority) => Some("most primaries lost"),
             _ => None,
         }
+    }
+
+    /// Whether a node has left its shard, and has then loaded that shard's keys from an old file.
+    /// It is no member, so it cannot replace the primary.
+    fn has_only_stray_keys(&self, node: usize) -> bool {
+        let me = self.world.machine(node).table().me();
+        let keys = self.world.key_slots(node);
+        me.is_primary()
+            && me.slots.is_empty()
+            && !keys.is_empty()
+            && keys.without(&self.world.plane.old_keys).is_empty()
     }
 
     /// Whether a node knows of no majority of primaries that run or have a namesake, nor of one of
