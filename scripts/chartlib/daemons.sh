@@ -17,3 +17,9 @@ install_kubernetes() {
     # shellcheck disable=SC2034
     kubernetes_path=$kubernetes/bin:$dns/bin
 }
+
+# install_storage DIRECTORY: installs rclone and an S3 server there. Sets storage to their prefix.
+install_storage() {
+    storage=$1/rclone-1.73.3
+    install_from_conda weed "$storage" rclone="${storage##*-}" seaweedfs=4.18
+}
