@@ -56,7 +56,8 @@ fn is_owner(member: &Member<'_>, sender: &Status) -> bool {
 }
 
 /// The node that acts for the live ones: of those that know the most owners and have the fewest
-/// broken links, the one with the lowest slot. That is usually the coordinator, if it is live.
+/// broken links, the one with the lowest slot. That is usually the coordinator, if it is live. A
+/// node that has missed a dead owner comes last, because it cannot plan for that owner's shard.
 pub(super) fn sender<'a>(inventory: &Inventory<'a>) -> Option<&'a Status> {
     let entries = inventory.live().flat_map(Status::entries);
     let dead: Vec<_> = entries.filter(|it| it.is_failing && it.has_slots()).collect();

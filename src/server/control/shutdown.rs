@@ -32,6 +32,7 @@ use crate::state::{Mail, Server};
 /// The error for SHUTDOWN callers when the shutdown fails or is aborted.
 const SHUTDOWN_FAILED: CmdError = CmdError::text("ERR Errors trying to SHUTDOWN. Check logs.");
 const GATEWAYS_WAIT_MAX: Millis = Millis(2000);
+/// The time in which the gateway's clients can get the replies to their requests in flight.
 const DRAIN_TIME: Duration = Duration::from_millis(250);
 const PEERS_WAIT_MAX: Millis = Millis(2000);
 /// The time that a cache's replicas get to acknowledge the final offset, even in a SHUTDOWN NOW.
