@@ -8,10 +8,12 @@ const HEAD: &str = "\
 
 This page is generated from the declarations in `src/commands/` (`scripts/regen`); do not edit it.
 
-Commands and arguments behave as in Redis 8.8, apart from [the differences](../differences.md).
-Those that Redis 7.0 lacks are marked **beyond 7.0**, with the Redis or Valkey version that added
-them. Options marked **redpoll only** exist in neither, and `COMMAND DOCS` does not list them.
-In the syntax, `[ ]` is optional, `|` separates alternatives, and `...` repeats.
+Commands behave as in Redis 8.8, apart from [the general differences](../differences.md) and what
+an entry says under **Differs from Redis**.
+
+Commands and arguments that Redis 7.0 lacks are marked **beyond 7.0**, with the Redis or Valkey
+version that added them. Options marked **redpoll only** exist in neither, and `COMMAND DOCS` does
+not list them. In the syntax, `[ ]` is optional, `|` separates alternatives, and `...` repeats.
 ";
 
 /// The Redis version that redpoll uses as its compatibility baseline.
@@ -54,7 +56,11 @@ fn entry(command: &Registered) -> String {
     }
     properties.extend(flags(command));
     let summary = summary(spec);
-    format!("\n### {name}\n\n`{syntax}`\n\n{summary} {}.\n", properties.join(". "))
+    let mut text = format!("\n### {name}\n\n`{syntax}`\n\n{summary} {}.\n", properties.join(". "));
+    if !spec.differs.is_empty() {
+        text += &format!("\n**Differs from Redis:** {}\n", spec.differs);
+    }
+    text
 }
 
 fn summary(spec: &CommandSpec) -> String {
@@ -157,6 +163,20 @@ mod tests {
             let docs = format!("{:?}", Local::default().run(&["COMMAND", "DOCS", name]));
             assert!(docs.contains("FORCE") && !docs.contains("GIVE-UP-DATA"), "{docs}");
         }
+    }
+
+    #[test]
+    fn a_difference_is_in_the_reference_but_not_in_replies() {
+        let command = Table::get().find(b"hlen").expect("a command");
+        let differs = command.spec.differs;
+        let text = entry(command);
+        assert!(text.ends_with(&format!(".\n\n**Differs from Redis:** {differs}\n")), "{text}");
+        for subcommand in ["DOCS", "INFO"] {
+            let reply = format!("{:?}", Local::default().run(&["COMMAND", subcommand, "hlen"]));
+            assert!(reply.contains("hlen") && !reply.contains(differs), "{reply}");
+        }
+        let text = entry(Table::get().find(b"get").expect("a command"));
+        assert!(!text.contains("Differs from Redis"), "{text}");
     }
 
     #[test]

@@ -29,6 +29,9 @@ pub struct CommandSpec {
     pub tips: &'static [&'static str],
     pub history: &'static [(&'static str, &'static str)],
     pub deprecated: Option<Deprecated>,
+    /// How the command differs from Redis, in a sentence or two of Markdown; empty if it does not.
+    /// Only the generated reference prints it, so that COMMAND DOCS can match Redis.
+    pub differs: &'static str,
     pub plan: Plan,
     /// The route on the gateway, if [`CommandSpec::route`] would not derive it.
     pub gateway: Option<Route>,
@@ -52,6 +55,7 @@ impl CommandSpec {
         tips: &[],
         history: &[],
         deprecated: None,
+        differs: "",
         plan: Plan::Alone,
         gateway: None,
     };

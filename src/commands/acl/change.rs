@@ -27,6 +27,8 @@ pub const ACL_SETUSER: Command = Command::new(
             ("7.0.0", "Added selectors and key based permissions."),
         ],
         tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
+        differs: "In a selector, a key or channel pattern must not end with `)`. Redis accepts \
+                  such a pattern, and then cannot read its own ACL file.",
         ..CommandSpec::BASE
     },
     acl_setuser,
@@ -112,6 +114,7 @@ pub const ACL_SAVE: Command = Command::new(
         arity: Arity::Exact(2),
         flags: FLAGS,
         tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
+        differs: "It writes a user's rules as ACL LIST shows them.",
         ..CommandSpec::BASE
     },
     acl_save,

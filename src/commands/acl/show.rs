@@ -80,6 +80,7 @@ pub const ACL_GETUSER: Command = Command::new(
             ),
         ],
         gateway: Some(Route::Any),
+        differs: "It shows a user's rules as ACL LIST does.",
         ..CommandSpec::BASE
     },
     acl_getuser,
@@ -137,6 +138,10 @@ pub const ACL_LIST: Command = Command::new(
         arity: Arity::Exact(2),
         flags: FLAGS,
         gateway: Some(Route::Any),
+        differs: "It usually shows an equivalent summary of a user's command rules, as Redis 7.0 \
+                  does, instead of the rules as they were given. It prints `%RW~*` as `~*`, prints \
+                  `sanitize-payload` only if a rule has set it, and omits the default `alldbs`, \
+                  which Redis cannot read.",
         ..CommandSpec::BASE
     },
     acl_list,

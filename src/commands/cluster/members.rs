@@ -145,6 +145,9 @@ pub const CLUSTER_REPLICATE: Command = Command::new(
                     .since("9.0.0"),
             ],
         )],
+        differs: "A replica that leaves a shard with `min-replicas-to-ack` first waits until its \
+                  old primary confirms that the shard no longer needs its data, and the command \
+                  fails after five seconds without an answer. NO ONE comes from Valkey 9.",
         ..CommandSpec::BASE
     },
     cluster_replicate,
@@ -217,6 +220,7 @@ pub const CLUSTER_SET_CONFIG_EPOCH: Command = Command::new(
         arity: Arity::Exact(3),
         flags: Flags::ADMIN.union(Flags::STALE).union(Flags::NO_ASYNC_LOADING),
         args: &[Arg::int("config-epoch")],
+        differs: "It accepts at most 2^48, so that later elections can still raise the epoch.",
         ..CommandSpec::BASE
     },
     cluster_set_config_epoch,

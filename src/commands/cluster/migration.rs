@@ -171,6 +171,8 @@ pub const CLUSTER_MIGRATION: Command = Command::new(
             ],
         )],
         databases: DatabaseUse::All,
+        differs: "It lets the tools of Redis 8.4 start a migration, but cannot move slots to or \
+                  from a Redis node.",
         ..CommandSpec::BASE
     },
     cluster_migration,

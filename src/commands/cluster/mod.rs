@@ -158,6 +158,9 @@ pub const CLUSTER: Command = Command::new(
         complexity: "Depends on subcommand.",
         group: Group::Cluster,
         arity: Arity::AtLeast(2),
+        differs: "INFO, NODES, SHARDS, SLOTS, MYID and MYSHARDID work while the node loads its \
+                  data. Ping times, link states, offsets and counters in their replies can be 100 \
+                  ms old.",
         ..CommandSpec::BASE
     },
     cluster,

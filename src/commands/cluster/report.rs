@@ -74,6 +74,7 @@ pub const CLUSTER_INFO: Command = Command::new(
         flags: Flags::LOADING.union(Flags::STALE),
         tips: &["nondeterministic_output"],
         gateway: Some(Route::Session),
+        differs: "It has further fields for redpoll's own features.",
         ..CommandSpec::BASE
     },
     cluster_info,

@@ -42,6 +42,8 @@ pub const CLUSTER_SLOT_STATS: Command = Command::new(
         tips: &["nondeterministic_output", "request_policy:all_shards"],
         plan: Plan::AllSlots,
         gateway: Some(Route::Refused),
+        differs: "It reports all metrics regardless of `cluster-slot-stats-enabled`. For a command \
+                  that blocks, it counts the request, but not the later reply.",
         ..CommandSpec::BASE
     },
     cluster_slot_stats,

@@ -144,6 +144,11 @@ pub const CLUSTER_SETSLOT: Command = Command::new(
             Arg::int("timeout").token("TIMEOUT").since("8.0.0").optional(),
         ],
         plan: Plan::AllSlots,
+        differs: "It is propagated to replicas, so that a migration survives a failover to a \
+                  redpoll or Valkey replica, and gets TRYAGAIN while a manual failover pauses \
+                  writes. Outside MULTI, a primary that takes a slot first waits for its replicas, \
+                  or for `min-replicas-to-ack` of them, and replies NOREPLICAS after two seconds \
+                  or `TIMEOUT` milliseconds.",
         ..CommandSpec::BASE
     },
     cluster_setslot,

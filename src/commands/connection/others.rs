@@ -93,6 +93,10 @@ pub const CLIENT_LIST: Command = Command::new(
             ("7.0.3", "Added `ssub` field."),
         ],
         gateway: Some(Route::Clients),
+        differs: "Each line ends with `lib-name`, `lib-ver`, `watch`, `tot-net-in`, `tot-net-out`, \
+                  `tot-cmds`, `capa` and, for a gateway's client, `gateway`; the memory fields \
+                  describe redpoll's own buffers. If a filter is given twice, only the last one \
+                  applies.",
         ..CommandSpec::BASE
     },
     client_list,
@@ -171,6 +175,8 @@ pub const CLIENT_KILL: Command = Command::new(
             ("6.2.0", "`LADDR` option."),
         ],
         gateway: Some(Route::Clients),
+        differs: "It replies only after the clients' connections have closed, as do ACL commands \
+                  that disconnect clients. If a filter is given twice, only the last one applies.",
         ..CommandSpec::BASE
     },
     client_kill,

@@ -29,6 +29,11 @@ pub const CLIENT_TRACKING: Command = Command::new(
             Arg::pure_token("noloop", "NOLOOP").optional(),
         ],
         gateway: Some(Route::Tracking),
+        differs: "A client with NOLOOP still gets invalidations after SWAPDB, when a key expires, \
+                  and when the node drops a key from its tracking table, because the client could \
+                  otherwise keep a stale value. With BCAST, a long pipeline's keys can arrive in \
+                  more messages. `tracking-redir-broken` is sent only once, as soon as the \
+                  REDIRECT connection closes.",
         ..CommandSpec::BASE
     },
     client_tracking,

@@ -143,6 +143,8 @@ pub const RESTORE: Command = Command::new(
             ("5.0.0", "Added the `IDLETIME` and `FREQ` options."),
         ],
         plan: Plan::BySize,
+        differs: "It validates every payload, and so rejects some corrupt ones that Redis accepts. \
+                  It also rejects a client's payload whose checksum is zero.",
         ..CommandSpec::BASE
     },
     restore,
@@ -180,6 +182,9 @@ pub const RESTORE_ASKING: Command = Command::new(
         ],
         plan: Plan::BySize,
         gateway: Some(Route::Refused),
+        differs: "It returns no BUSYKEY if the key already has the value that is being restored, \
+                  and both copies have a TTL or neither has one. So in a cluster you can repeat a \
+                  MIGRATE whose reply was lost.",
         ..CommandSpec::BASE
     },
     |cx, args| cx.as_migration(|cx| restore_again(cx, args)),

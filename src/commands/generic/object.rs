@@ -80,6 +80,8 @@ pub const OBJECT_ENCODING: Command = Command::new(
         args: &[Arg::key("key")],
         tips: &["nondeterministic_output"],
         plan: Plan::Batch,
+        differs: "The names and thresholds are those of Redis 7.0, so lists and sets are never \
+                  `listpack`. A hash is `listpackex` only while a field has a TTL.",
         ..CommandSpec::BASE
     },
     object_encoding,
@@ -107,6 +109,9 @@ pub const OBJECT_FREQ: Command = Command::new(
         args: &[Arg::key("key")],
         tips: &["nondeterministic_output"],
         plan: Plan::Batch,
+        differs: "It returns 0 to 3 under `allkeys-s3fifo`. Under the adaptive policies it returns \
+                  0 to 7 for most keys, and more for the most used ones, so that `redis-cli \
+                  --hotkeys` finds them.",
         ..CommandSpec::BASE
     },
     object_freq,
@@ -138,6 +143,9 @@ pub const OBJECT_IDLETIME: Command = Command::new(
         args: &[Arg::key("key")],
         tips: &["nondeterministic_output"],
         plan: Plan::Batch,
+        differs: "It returns an error under `allkeys-s3fifo` and the adaptive policies, which do \
+                  not track idle time. Under `allkeys-lrm` and `volatile-lrm`, it returns the time \
+                  since the key's last write.",
         ..CommandSpec::BASE
     },
     object_idletime,
@@ -169,6 +177,8 @@ pub const OBJECT_REFCOUNT: Command = Command::new(
         args: &[Arg::key("key")],
         tips: &["nondeterministic_output"],
         plan: Plan::Batch,
+        differs: "It returns 2147483647 for every value from 0 to 9999 with the `int` encoding, \
+                  whichever command created the key.",
         ..CommandSpec::BASE
     },
     object_refcount,

@@ -22,6 +22,9 @@ pub const DEL: Command = Command::new(
         args: &[Arg::key("key").multiple()],
         tips: &["request_policy:multi_shard", "response_policy:agg_sum"],
         plan: Plan::Batch,
+        differs: "In a script or transaction, only the first few large values are freed in the \
+                  background, so that a loop cannot fill the memory with values that wait to be \
+                  freed.",
         ..CommandSpec::BASE
     },
     del,
@@ -55,6 +58,9 @@ pub const UNLINK: Command = Command::new(
         args: &[Arg::key("key").multiple()],
         tips: &["request_policy:multi_shard", "response_policy:agg_sum"],
         plan: Plan::Batch,
+        differs: "In a script or transaction, only the first few large values are freed in the \
+                  background, so that a loop cannot fill the memory with values that wait to be \
+                  freed.",
         ..CommandSpec::BASE
     },
     unlink,

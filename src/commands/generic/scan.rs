@@ -26,6 +26,9 @@ pub const KEYS: Command = Command::new(
         args: &[Arg::new("pattern", ArgKind::Pattern)],
         tips: &["request_policy:all_shards", "nondeterministic_output_order"],
         plan: Plan::AllSlots,
+        differs: "A pattern with a hash tag before its first wildcard, such as `{user:7}:*`, \
+                  searches only that slot, even on a standalone node. The pattern `**` matches an \
+                  empty key name, as `*` does.",
         ..CommandSpec::BASE
     },
     keys,
@@ -80,6 +83,10 @@ pub const SCAN: Command = Command::new(
         history: &[("6.0.0", "Added the `TYPE` subcommand.")],
         plan: Plan::AllSlots,
         gateway: Some(Route::Scan),
+        differs: "Cursors are large even with few keys, though below 2^53, and one call can show a \
+                  key that is being renamed under both names or neither. An empty or negative \
+                  cursor is accepted, as in Redis 7.0, and MATCH works as the pattern of KEYS \
+                  does.",
         ..CommandSpec::BASE
     },
     scan,

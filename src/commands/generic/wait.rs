@@ -19,6 +19,8 @@ pub const WAIT: Command = Command::new(
         args: &[Arg::int("numreplicas"), Arg::int("timeout")],
         tips: &["request_policy:all_shards", "response_policy:agg_min"],
         gateway: Some(Route::Wait),
+        differs: "It is not in the ACL category `@blocking`, so that rules from Redis 7.0 keep \
+                  their meaning.",
         ..CommandSpec::BASE
     },
     wait,
@@ -51,6 +53,8 @@ pub const WAITAOF: Command = Command::new(
         args: &[Arg::int("numlocal"), Arg::int("numreplicas"), Arg::int("timeout")],
         tips: &["request_policy:all_shards", "response_policy:agg_min"],
         gateway: Some(Route::Wait),
+        differs: "It is not in the ACL category `@blocking`, so that rules from Redis 7.0 keep \
+                  their meaning. Under `appendfsync no`, it causes an fsync within a second.",
         ..CommandSpec::BASE
     },
     waitaof,

@@ -94,6 +94,9 @@ pub const GEORADIUS: Command = Command::new(
             since: "6.2.0",
             replaced_by: "`GEOSEARCH` and `GEOSEARCHSTORE` with the `BYRADIUS` argument",
         }),
+        differs: "If it has two STORE options, both destinations count as its keys, although it \
+                  writes only the last. In a sharded cluster, both must be in the source key's \
+                  slot.",
         ..AROUND
     },
     georadius,

@@ -51,6 +51,9 @@ pub const HEXPIRE: Command = Command::new(
         name: "hexpire",
         summary: "Set the time to live of hash fields in seconds",
         args: &[Arg::key("key"), Arg::int("seconds"), CONDITION_ARG, FIELDS_ARG],
+        differs: "A large hash whose fields have all expired is removed like an expired key, with \
+                  the keyspace event `expired` instead of `hexpired` and `del`. In this and \
+                  related commands, a wrong number of fields gets the error text of Redis 7.4.",
         ..SETS_EXPIRY
     },
     hexpire,

@@ -31,6 +31,7 @@ pub const HRANDFIELD: Command = Command::new(
         ],
         tips: &["nondeterministic_output"],
         plan: Plan::Batch,
+        differs: "It omits expired fields that are not yet deleted, which Redis includes.",
         ..CommandSpec::BASE
     },
     hrandfield,

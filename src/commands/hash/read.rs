@@ -158,6 +158,7 @@ pub const HLEN: Command = Command::new(
         keys: &[KeySpec::one(1, KeyFlags::RO)],
         args: &[Arg::key("key")],
         plan: Plan::Batch,
+        differs: "It omits expired fields that are not yet deleted, which Redis includes.",
         ..CommandSpec::BASE
     },
     hlen,

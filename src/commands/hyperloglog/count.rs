@@ -27,6 +27,8 @@ pub const PFCOUNT: Command = Command::new(
         args: &[Arg::key("key").multiple()],
         // The cost per key is bounded by the number of registers.
         plan: Plan::BySize,
+        differs: "A replica does not cache the count inside the HyperLogLog, so that the key's \
+                  bytes stay the same as on the primary.",
         ..CommandSpec::BASE
     },
     pfcount,

@@ -28,6 +28,7 @@ pub const DEBUG_MEMORY: Command = Command::new(
         arity: Arity::AtLeast(3),
         args: &[KEY, PATH.optional()],
         keys: &[KeySpec::one(2, KeyFlags::RO)],
+        differs: "It returns the length of the value's JSON text, not its memory use.",
         ..READ
     },
     memory,

@@ -27,6 +27,8 @@ pub const GET: Command = Command::new(
             PATH.optional().multiple(),
         ],
         plan: Plan::ByPath,
+        differs: "FORMAT accepts only `STRING`. A number that was loaded from Valkey keeps its \
+                  spelling, such as `1.50`, until a command changes that number.",
         ..READ
     },
     get,

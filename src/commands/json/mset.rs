@@ -28,6 +28,9 @@ pub const MSET: Command = Command::new(
         args: &[Arg::block("data", &[KEY, PATH, VALUE]).multiple()],
         keys: &[KeySpec::range(1, -1, 3, WRITTEN)],
         gateway: Some(Route::Split(Merge::Any)),
+        differs: "It evaluates each path after the command's earlier writes, whereas Redis \
+                  evaluates all paths first. If a key did not exist before the command, every path \
+                  for that key must be the root.",
         ..GROW
     },
     mset,

@@ -20,6 +20,8 @@ pub const LMOVEM: Command = Command::new(
         arity: Arity::AtLeast(5),
         args: &[SOURCE, DESTINATION, FROM, TO, Arg::block("options", OPTIONS).optional()],
         plan: Plan::ByData,
+        differs: "It follows Redis 8.10, but is not tested against that server. The blocking form \
+                  BLMOVEM is missing; a Redis primary replicates it as LMOVEM.",
         ..MOVE
     },
     lmovem,

@@ -31,6 +31,8 @@ pub const PUBLISH: Command = Command::new(
         args: &[Arg::string("channel"), Arg::string("message")],
         plan: Plan::Batch,
         gateway: Some(Route::Any),
+        differs: "In a cluster, it slows a client that publishes faster than the bus can forward \
+                  the messages.",
         ..CommandSpec::BASE
     },
     |cx, args| publish(cx, args, false),

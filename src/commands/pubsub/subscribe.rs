@@ -32,6 +32,8 @@ pub const SUBSCRIBE: Command = Command::new(
         channels: Channels::All,
         args: &[Arg::string("channel").multiple()],
         gateway: Some(Route::Subscribe),
+        differs: "A node above `maxmemory` still accepts it, where Redis replies OOM. The same \
+                  holds for PSUBSCRIBE and SSUBSCRIBE.",
         ..CommandSpec::BASE
     },
     |cx, args| begin(cx, args, SubscriptionKind::Channel),

@@ -25,6 +25,8 @@ pub const REPLCONF: Command = Command::new(
             .union(Flags::ALLOW_BUSY)
             .union(Flags::SYSTEM),
         plan: Plan::Alone,
+        differs: "A primary ignores all commands that a replica sends on its replication link, \
+                  except REPLCONF ACK, and replies to none.",
         ..CommandSpec::BASE
     },
     replconf,

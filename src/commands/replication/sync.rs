@@ -21,6 +21,8 @@ pub const PSYNC: Command = Command::new(
             .union(Flags::NO_MULTI),
         args: &[Arg::string("replicationid"), Arg::int("offset")],
         plan: Plan::Alone,
+        differs: "A cluster node rejects the option FAILOVER, which would promote a replica \
+                  without the cluster's knowledge.",
         ..CommandSpec::BASE
     },
     psync,

@@ -37,6 +37,8 @@ pub const SCRIPT_LOAD: Command = Command::new(
         args: &[Arg::string("script")],
         tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
         gateway: Some(Route::Answering(Merge::Any)),
+        differs: "It may take effect in the middle of another client's transaction, so that one \
+                  EVALSHA there gets NOSCRIPT and a later one finds the script.",
         ..BASE
     },
     load,
@@ -135,6 +137,8 @@ pub const SCRIPT_KILL: Command = Command::new(
         arity: Arity::Exact(2),
         flags: Flags::NO_SCRIPT.union(Flags::ALLOW_BUSY),
         tips: &["request_policy:all_shards", "response_policy:one_succeeded"],
+        differs: "Several scripts can run at once. It ends each one that has run for \
+                  `busy-reply-threshold` without writing.",
         ..BASE
     },
     |cx, _| kill_form(cx, Form::Script),
@@ -190,6 +194,7 @@ pub const SCRIPT_DEBUG: Command = Command::new(
             ],
         )],
         gateway: Some(Route::Refused),
+        differs: "There is no Lua debugger, so YES and SYNC return an error.",
         ..BASE
     },
     debug,

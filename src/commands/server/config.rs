@@ -137,6 +137,8 @@ pub const CONFIG_REWRITE: Command = Command::new(
         arity: Arity::Exact(2),
         flags: Flags::ADMIN.union(Flags::NO_SCRIPT).union(Flags::LOADING).union(Flags::STALE),
         tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
+        differs: "It omits default values unless the file, or a file that it includes, already has \
+                  the setting.",
         ..CommandSpec::BASE
     },
     config_rewrite,

@@ -19,6 +19,8 @@ pub const COMMAND_DOCS: Command = Command::new(
         args: &[Arg::string("command-name").optional().multiple()],
         tips: &["nondeterministic_output_order"],
         gateway: Some(Route::Home),
+        differs: "The commands of Redis 7.0 have that version's texts and argument names, with \
+                  newer options added.",
         ..CommandSpec::BASE
     },
     command_docs,

@@ -16,6 +16,9 @@ pub const COMMAND_GETKEYS: Command = Command::new(
         categories: Some(Categories::CONNECTION),
         plan: Plan::BySize,
         gateway: Some(Route::Home),
+        differs: "It returns an error for an XREAD or XREADGROUP with an unknown option before \
+                  STREAMS. redpoll parses the options instead of searching for that keyword, \
+                  because a consumer group may be named `STREAMS`.",
         ..CommandSpec::BASE
     },
     command_getkeys,

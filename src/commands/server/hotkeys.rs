@@ -26,6 +26,10 @@ pub const HOTKEYS: Command = Command::new(
         complexity: "Depends on subcommand.",
         group: Group::Server,
         arity: Arity::AtLeast(2),
+        differs: "It is the command of Redis 8.6, not that of Valkey 9.2, and divides a request's \
+                  cost equally among the request's keys. Each worker counts in a table of bounded \
+                  size, so counts may be too low when many keys are in use, and very long key \
+                  names are truncated.",
         ..CommandSpec::BASE
     },
     |_, args| Err(args.wrong_arity()),

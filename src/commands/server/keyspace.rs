@@ -26,6 +26,8 @@ pub const DBSIZE: Command = Command::new(
         categories: Some(Categories::KEYSPACE),
         tips: &["request_policy:all_shards", "response_policy:agg_sum"],
         plan: Plan::Batch,
+        differs: "It counts while other commands run, so it may include a new key and miss one \
+                  that was created just before. An exact count would have to stop all workers.",
         ..CommandSpec::BASE
     },
     dbsize,
@@ -63,6 +65,8 @@ pub const FLUSHDB: Command = Command::new(
             ("6.2.0", "Added the `SYNC` flushing mode modifier."),
         ],
         plan: Plan::Exclusive,
+        differs: "Even with SYNC, a background thread frees most of the memory, so `used_memory` \
+                  falls shortly after the reply.",
         ..CommandSpec::BASE
     },
     flushdb,
@@ -100,6 +104,9 @@ pub const FLUSHALL: Command = Command::new(
         ],
         plan: Plan::Exclusive,
         databases: DatabaseUse::All,
+        differs: "Even with SYNC, a background thread frees most of the memory, so `used_memory` \
+                  falls shortly after the reply. It does not abort a running full sync or AOF \
+                  rewrite, and may then save the empty snapshot only after its reply.",
         ..CommandSpec::BASE
     },
     flushall,

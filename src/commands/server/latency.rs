@@ -16,6 +16,8 @@ pub const LATENCY: Command = Command::new(
         complexity: "Depends on subcommand.",
         group: Group::Server,
         arity: Arity::AtLeast(2),
+        differs: "There are no events for forks or for the deletion of a single key, and no \
+                  variants of `aof-write` such as `aof-write-alone`.",
         ..CommandSpec::BASE
     },
     latency,

@@ -40,6 +40,7 @@ pub const MEMORY_USAGE: Command = Command::new(
         keys: &[KeySpec::one(2, KeyFlags::RO)],
         args: &[Arg::key("key"), Arg::int("count").token("SAMPLES").optional()],
         plan: Plan::Batch,
+        differs: "It ignores SAMPLES. The result is exact, except for a stream's indexes.",
         ..CommandSpec::BASE
     },
     memory_usage,

@@ -111,6 +111,10 @@ pub const SHUTDOWN: Command = Command::new(
             Arg::pure_token("abort", "ABORT").since("7.0.0").optional(),
         ],
         history: &[("7.0.0", "Added the `NOW`, `FORCE` and `ABORT` modifiers.")],
+        differs: "FAILOVER keeps a primary running until a replica has taken over or \
+                  `shutdown-timeout` has passed, whereas Valkey exits before the takeover. With \
+                  SAFE and without FORCE, a primary with slots exits only if that failover \
+                  succeeded.",
         ..CommandSpec::BASE
     },
     shutdown,

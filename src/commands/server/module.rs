@@ -28,6 +28,7 @@ pub const MODULE: Command = Command::new(
         group: Group::Server,
         arity: Arity::AtLeast(2),
         categories: Some(Categories::empty()),
+        differs: "redpoll cannot load modules, so LOAD, LOADEX and UNLOAD return errors.",
         ..CommandSpec::BASE
     },
     module,
@@ -50,6 +51,8 @@ pub const MODULE_LIST: Command = Command::new(
         tips: &["nondeterministic_output_order"],
         plan: Plan::Batch,
         gateway: Some(Route::Any),
+        differs: "It lists the built-in JSON and Bloom filter commands as the modules `ReJSON` and \
+                  `bf`. INFO does too, but HELLO lists no module.",
         ..CommandSpec::BASE
     },
     module_list,

@@ -21,6 +21,7 @@ pub const SAVE: Command = Command::new(
             .union(Flags::NO_ASYNC_LOADING)
             .union(Flags::NO_MULTI),
         plan: Plan::Alone,
+        differs: "It does not block other clients.",
         ..CommandSpec::BASE
     },
     save,
@@ -55,6 +56,8 @@ pub const BGSAVE: Command = Command::new(
             ("8.1.0", "Added the `CANCEL` option."),
         ],
         plan: Plan::Alone,
+        differs: "CANCEL comes from Valkey 8.1. It also cancels an automatic save, but not a full \
+                  sync.",
         ..CommandSpec::BASE
     },
     bgsave,

@@ -58,6 +58,8 @@ pub const XADD: Command = Command::new(
             ("7.0.0", "Added support for the `<ms>-*` explicit ID form."),
         ],
         plan: Plan::Batch,
+        differs: "With ACKED, it can remove an acknowledged entry while an older entry stays. Such \
+                  a removal updates `max-deleted-entry-id`, as XDEL does.",
         ..CommandSpec::BASE
     },
     xadd,

@@ -58,6 +58,8 @@ pub const XINFO_STREAM: Command = Command::new(
             ),
         ],
         plan: Plan::ByData,
+        differs: "Delivery counts, `entries-added` and `entries-read` stop at 2^63 - 1 instead of \
+                  becoming negative.",
         ..CommandSpec::BASE
     },
     xinfo_stream,
@@ -239,6 +241,9 @@ pub const XINFO_CONSUMERS: Command = Command::new(
         args: &[Arg::key("key"), Arg::string("groupname")],
         tips: &["nondeterministic_output"],
         plan: Plan::ByData,
+        differs: "Loading a snapshot or DUMP payload that redpoll wrote resets `active-time` to \
+                  `seen-time`, because Redis 7.0's format stores only the latter. An [extended \
+                  stream](../coding/streams.md#older-servers) keeps both.",
         ..CommandSpec::BASE
     },
     xinfo_consumers,

@@ -197,6 +197,8 @@ pub const XTRIM: Command = Command::new(
         tips: &["nondeterministic_output"],
         history: &[("6.2.0", "Added the `MINID` trimming strategy and the `LIMIT` option.")],
         plan: Plan::ByData,
+        differs: "With ACKED, it can remove an acknowledged entry while an older entry stays. Such \
+                  a removal updates `max-deleted-entry-id`, as XDEL does.",
         ..CommandSpec::BASE
     },
     xtrim,

@@ -117,6 +117,8 @@ pub const DELEX: Command = Command::new(
             .optional(),
         ],
         plan: Plan::ByData,
+        differs: "COMMAND GETKEYSANDFLAGS reports the same flags for its key with and without a \
+                  condition.",
         ..CommandSpec::BASE
     },
     delex,

@@ -116,6 +116,7 @@ pub const MSETEX: Command = Command::new(
         tips: &["request_policy:multi_shard", "response_policy:all_succeeded"],
         plan: Plan::ByData,
         gateway: Some(Route::Keys),
+        differs: "It raises the keyspace event `set` before `expire`, as SET does.",
         ..CommandSpec::BASE
     },
     msetex,

@@ -69,6 +69,9 @@ pub const SET: Command = Command::new(
             ("7.0.0", "Allowed the `NX` and `GET` options to be used together."),
         ],
         plan: Plan::Batch,
+        differs: "An expiry time in the past raises the keyspace events `set`, `expire` and later \
+                  `expired`, as in Redis 7.0, where Redis 8.8 raises at most `del`. IFEQ needs \
+                  read permission for the key, as in Valkey.",
         ..CommandSpec::BASE
     },
     set,

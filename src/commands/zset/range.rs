@@ -198,6 +198,9 @@ pub const ZRANGEBYLEX: Command = Command::new(
             since: "6.2.0",
             replaced_by: "`ZRANGE` with the `BYLEX` argument",
         }),
+        differs: "If the members of a large sorted set have different scores, the result is \
+                  unspecified and may differ from that of Redis. The same holds for the other \
+                  commands that take a lexicographical range.",
         ..READS
     },
     zrangebylex,

@@ -7,6 +7,9 @@ macro_rules! clients {
             ///
             /// For each class: a hard limit, a soft limit, and for how many seconds the soft limit
             /// may be exceeded. Zero means no limit.
+            ///
+            /// Unlike in Redis, only output that the socket has not yet taken counts. So a client
+            /// may receive a reply above the hard limit, or part of one before it is disconnected.
             client_output_buffer_limit: BufferLimits = BufferLimits {
                 normal: BufferLimit { hard: 0, soft: 0, soft_seconds: 0 },
                 replica: BufferLimit { hard: 256 * MIB, soft: 64 * MIB, soft_seconds: 60 },

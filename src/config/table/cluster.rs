@@ -55,6 +55,9 @@ macro_rules! cluster {
             ///
             /// With `tls-cluster`, that client port is `tls-port`. A node that has changed
             /// `tls-cluster` while running, or with `cluster-allow-mixed-tls`, keeps its bus port.
+            ///
+            /// After CONFIG SET `port` or `bind`, the bus keeps its port and address until a
+            /// restart.
             cluster_port: u16 = 0, Int(0..=65_535), AtStart;
 
             /// Accept both plain and TLS links on the cluster bus, while a running cluster changes

@@ -161,6 +161,9 @@ macro_rules! memory {
             /// Move data out of sparsely used pages, and return those pages to the system.
             ///
             /// Without it, resident memory can stay far above `maxmemory`.
+            ///
+            /// In Redis it is off by default, and has higher default thresholds and a lower
+            /// `active-defrag-cycle-min`.
             activedefrag: bool = true, YesNo, AtRuntime;
 
             /// The fragmented bytes below which no defragmentation starts.

@@ -45,6 +45,9 @@ macro_rules! network {
             tcp_keepalive: u32 = 300, Int(0..=INT_MAX), AtRuntime + SHARED;
 
             /// How many clients may be connected at the same time; more are refused with an error.
+            ///
+            /// A node lowers it if the limit on open files is too small for that many clients plus
+            /// a reserve. Cluster bus links do not count.
             maxclients: u32 = 10_000, Int(1..=4_294_967_295), AtRuntime;
         } }
     };

@@ -99,6 +99,9 @@ pub const MIGRATE: Command = Command::new(
         ],
         plan: Plan::Transfer,
         gateway: Some(Route::Refused),
+        differs: "It blocks only commands that need its keys' slots or the whole keyspace. A \
+                  request with both a key and KEYS is refused when it runs, but not by COMMAND \
+                  GETKEYS.",
         ..CommandSpec::BASE
     },
     |cx, args| cx.as_migration(|cx| migrate(cx, args)),

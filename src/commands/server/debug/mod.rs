@@ -71,6 +71,13 @@ pub const DEBUG: Command = Command::new(
             .union(Flags::LOADING)
             .union(Flags::STALE),
         plan: Plan::Exclusive,
+        differs: "It has only the subcommands that DEBUG HELP lists, and those that show internal \
+                  structures, such as HTSTATS and LISTPACK, have their own output. SLEEP does not \
+                  block the cluster bus, so it causes no failover. PAUSE-CRON stops only active \
+                  expiry, and SET-SKIP-CHECKSUM-VALIDATION affects only RESTORE. RELOAD NOSAVE \
+                  keeps the keys if the RDB file is missing, and RELOAD NOFLUSH without MERGE \
+                  returns an error for a duplicate key. A user without ACL permission gets NOPERM, \
+                  even if `enable-debug-command` also forbids the command.",
         ..CommandSpec::BASE
     },
     debug,

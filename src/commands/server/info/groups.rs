@@ -48,7 +48,7 @@ pub(super) const KEYSPACE: &[Field] = &[each(
     "db<n>",
     "The number of keys in a database, of those with a TTL (`expires`), and of hashes with \
      expiring fields (`subexpiry`). `avg_ttl` is the mean TTL in milliseconds, estimated from a \
-     sample of the keys that have one.",
+     sample of the keys that have one, on a replica too, where Redis reports 0.",
     keyspace,
 )
 .with_subfields(&[("avg_ttl", Rule::Mean(&["expires"]))])];

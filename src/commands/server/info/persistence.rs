@@ -38,10 +38,15 @@ pub(super) const FIELDS: &[Field] = &[
     gauge("current_save_keys_total", "Total keys of the current save.", |it| {
         it.saving().keys_total.into()
     }),
-    gauge("rdb_changes_since_last_save", "Changes since the last save.", |it| {
-        let changes = it.server.stats.sum(|worker| &worker.dirty);
-        it.server.persistence.unsaved(changes).into()
-    }),
+    gauge(
+        "rdb_changes_since_last_save",
+        "Changes since the last save. Redis counts those of hash field expiry and consumer groups \
+         differently.",
+        |it| {
+            let changes = it.server.stats.sum(|worker| &worker.dirty);
+            it.server.persistence.unsaved(changes).into()
+        },
+    ),
     gauge("rdb_bgsave_in_progress", "1 during a background save. Full syncs do not count.", |it| {
         it.saving().in_background().is_some().into()
     })

@@ -94,7 +94,11 @@ pub(super) const FIELDS: &[Field] = &[
         |it| it.server.memory.exceeded_for(it.now).1.0.into(),
     )
     .on_gateway(Rule::Max),
-    by_workers("keyspace_hits", "Reads that found their key.", |it| &it.hits),
+    by_workers(
+        "keyspace_hits",
+        "Reads that found their key. Redis counts some SET and SPOP calls twice.",
+        |it| &it.hits,
+    ),
     by_workers("keyspace_misses", "Reads of a missing key.", |it| &it.misses),
     gauge(
         "hit_ratio",
