@@ -42,7 +42,7 @@ macro_rules! process {
     ($done:tt $later:tt) => {
         $crate::config::declare::collect! { $done $later "Process" {
             /// A set of other defaults. `cache` selects those of the recommended cache, which
-            /// docs/operating/autopilot.md lists. A directive overrides them wherever it stands.
+            /// docs/operating/cache.md lists. A directive overrides them wherever it stands.
             profile: Profile = Profile::None, Choice, AtStart + OURS;
 
             /// How many threads serve clients. Zero is one per processor core.
