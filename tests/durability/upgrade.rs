@@ -2,7 +2,7 @@
 //! These are the steps of `docs/operating/upgrading.md`.
 //!
 //! `REDPOLL_OLD_BIN` names that release's binary. `scripts/check --deep upgrade` builds 52ac145,
-//! e5a946c8, 0.2.0 and 0.3.0, and runs the tests with each.
+//! e5a946c8 and each release since 0.2.0, and runs the tests with each.
 
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering;

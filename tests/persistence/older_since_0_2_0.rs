@@ -1,5 +1,6 @@
-//! Files written by releases 0.2.0 (a8db304c) and 0.3.0 (921a138e) load without loss. They are in
-//! `recorded/`, and a release's files have the data of the DEBUG DIGEST in its file `digest`.
+//! Files written by releases 0.2.0 (a8db304c), 0.3.0 (921a138e) and 0.4.0 (ab4ac62b) load without
+//! loss. They are in `recorded/`, and a release's files have the data of the DEBUG DIGEST in its
+//! file `digest`.
 //!
 //! The shard ran under the autopilot. Its AOFs have fingerprints, and the first also has checksum
 //! records.
@@ -18,11 +19,23 @@ struct Release {
     port: u16,
     /// The start of `shared_version`.
     shared_version: &'static str,
-    /// The replies that the release gave for the types that it introduced.
+    /// The replies that the release gave for the types that 0.2.0 lacks.
     replies: &'static [(&'static str, &'static str)],
 }
 
-const RELEASES: [Release; 2] = [
+const JSON_AND_BLOOM: &[(&str, &str)] = &[
+    ("JSON.GET document $.price", "[1.75]"),
+    ("JSON.GET document $.large", "[9223372036854775813]"),
+    ("JSON.GET document $.tags[1:]", "[null,true,7]"),
+    ("JSON.GET rows $[499].id", "[499]"),
+    ("BF.CARD filter", "101"),
+    ("BF.INFO filter FILTERS", "3"),
+    ("BF.EXISTS filter item0", "1"),
+    ("BF.EXISTS filter late", "1"),
+    ("BF.EXISTS fixed two", "0"),
+];
+
+const RELEASES: [Release; 3] = [
     Release {
         files: Recording("a8db304c"),
         port: 21541,
@@ -33,17 +46,13 @@ const RELEASES: [Release; 2] = [
         files: Recording("921a138e"),
         port: 21641,
         shared_version: "3-dda234ce",
-        replies: &[
-            ("JSON.GET document $.price", "[1.75]"),
-            ("JSON.GET document $.large", "[9223372036854775813]"),
-            ("JSON.GET document $.tags[1:]", "[null,true,7]"),
-            ("JSON.GET rows $[499].id", "[499]"),
-            ("BF.CARD filter", "101"),
-            ("BF.INFO filter FILTERS", "3"),
-            ("BF.EXISTS filter item0", "1"),
-            ("BF.EXISTS filter late", "1"),
-            ("BF.EXISTS fixed two", "0"),
-        ],
+        replies: JSON_AND_BLOOM,
+    },
+    Release {
+        files: Recording("ab4ac62b"),
+        port: 21741,
+        shared_version: "3-daf6c659",
+        replies: JSON_AND_BLOOM,
     },
 ];
 
