@@ -3,8 +3,7 @@
 //! The thread reads the replication log and the settings by itself; no other thread sends it
 //! writes. The control loop wakes it when the settings change or a request is pending. With
 //! `appendfsync always`, it writes and fsyncs everything that has arrived, then reports the durable
-//! offset, so one fsync serves all waiting clients. With the other policies, replies wait only for
-//! [the write](crate::state::persistence::aof_writes). Data that cannot be written stays in the log
+//! offset, so one fsync serves all waiting clients. Data that cannot be written stays in the log
 //! and is retried. Until that succeeds, write commands are refused.
 
 use std::fs::File;
@@ -13,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use super::base::Written;
 use super::dir::{AofDir, AofDirError};
@@ -36,19 +35,14 @@ use crate::server::files::data_file;
 use crate::shard::Stamp;
 use crate::state::conditions::Condition;
 use crate::state::persistence::aof::Phase;
-use crate::state::persistence::aof_writes::WAIT_MAX;
 use crate::state::{Lane, Server, Wakeup};
 
 /// How often the thread checks its work in progress while there is nothing to write.
 const TICK: Duration = Duration::from_millis(100);
 /// The same without such work, for an automatic rewrite whose backoff ends.
 const IDLE_TICK: Duration = Duration::from_secs(5);
-/// Unless `appendfsync` is `always`, writes that arrive within this time are written together, or
-/// as soon as a reply waits for one of them.
+/// Unless `appendfsync` is `always`, writes that arrive within this time are written together.
 const GATHER: Duration = Duration::from_millis(1);
-/// The same after a write that a reply has waited for. The next reply usually comes first, so the
-/// thread then wakes only once for each write.
-const GATHER_AFTER_REPLY: Duration = Duration::from_millis(10);
 /// A failed write is tried again after this time.
 const RETRY_AFTER: Duration = Duration::from_millis(250);
 /// Bytes of the log that may wait to be written. Beyond that, writes are refused.
@@ -96,8 +90,6 @@ pub(super) struct Writer {
     pub reports: Reports,
     /// When a failed write is tried again.
     retry_at: Duration,
-    /// Whether a reply was waiting for the latest write.
-    was_awaited: bool,
 }
 
 impl Writer {
@@ -121,7 +113,6 @@ impl Writer {
             group_commit: GroupCommit::default(),
             reports: Reports::default(),
             retry_at: Duration::ZERO,
-            was_awaited: false,
         })
     }
 
@@ -184,10 +175,7 @@ impl Writer {
                         std::thread::yield_now();
                     }
                 }
-                Some(_) if !always => {
-                    let timeout = if self.was_awaited { GATHER_AFTER_REPLY } else { GATHER };
-                    self.server.aof.writes.wait_for_request(timeout);
-                }
+                Some(_) if !always => std::thread::sleep(GATHER),
                 Some(_) => {}
                 None => drop(wakeup.wait(self.has_work_in_progress().then_some(TICK))),
             }
@@ -318,7 +306,6 @@ impl Writer {
             self.gather();
         }
         let Some(open) = &mut self.open else { return false };
-        let began_suspended = (!server.aof.writes.is_awaited()).then(Instant::now);
         let now = monotonic_time();
         let before = open.incremental.written();
         let (end, stamp) = server.stamped_end();
@@ -336,9 +323,6 @@ impl Writer {
             Err(_) if !follows => {}
             Err(error) => self.on_failure("write to", &error),
             Ok(()) => {
-                if let Some(began) = began_suspended {
-                    self.resume_waits_if_caught_up(began.elapsed());
-                }
                 if self.is_failing() && !server.aof.is_syncing.load(Ordering::Acquire) {
                     self.on_recovered(&settings, written);
                 }
@@ -348,26 +332,14 @@ impl Writer {
         written != before
     }
 
-    /// Makes replies wait for their writes again, if writing the whole pending log `took` little
-    /// time. A reply may wait for two writes: the running one, and its own.
-    pub(super) fn resume_waits_if_caught_up(&self, took: Duration) {
-        let aof = &self.server.aof;
-        if took >= WAIT_MAX / 2 || aof.phase() != Phase::On {
-            return;
-        }
-        aof.writes.set_awaited(true);
-        let count = aof.writes.timeouts();
-        if count.is_power_of_two() && !self.is_failing() {
-            tracing::warn!(count, "slow AOF write: replies did not wait until it had caught up");
-        }
-    }
-
-    /// Publishes the AOF's size and written position, which releases the waiting replies.
-    fn publish(&mut self) {
+    /// Publishes the AOF's size and written position.
+    fn publish(&self) {
         let Some(open) = &self.open else { return };
         let aof = &self.server.aof;
         aof.size.store(open.other_bytes + open.incremental.output.end(), Ordering::Relaxed);
-        self.was_awaited = aof.writes.advance(open.incremental.written());
+        let WritePosition { offset, local } = open.incremental.written();
+        aof.written.store(offset, Ordering::Relaxed);
+        aof.written_local.store(local, Ordering::Relaxed);
     }
 
     /// Whether the thread is backing off after a failure.
@@ -392,7 +364,6 @@ impl Writer {
         }
         self.server.aof.set_failure(Some(system_text(error)));
         self.server.conditions.set(Condition::AOF_FAILS, true);
-        self.server.aof.writes.set_awaited(false);
     }
 
     /// Leaves the failed state after a successful write. First repeats any failed background fsync.
