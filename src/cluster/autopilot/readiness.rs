@@ -31,7 +31,7 @@ fn silent_node(inventory: &Inventory<'_>) -> Option<Verdict> {
     } else if silent.dead_for.is_some() {
         "start it, or wait for autopilot-replace-after".to_owned()
     } else {
-        format!("it is running, so check the network between it and {}", inventory.me.me.name())
+        format!("check the node, and the network between it and {}", inventory.me.me.name())
     };
     Some(State::Waiting.because(format!("{} does not answer: {remedy}", silent.named.name())))
 }
