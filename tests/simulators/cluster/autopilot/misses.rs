@@ -173,7 +173,7 @@ fn replica_that_only_the_coordinator_cannot_reach_keeps_its_place() {
         fleet.world.network.cut_pair(coordinator, replica);
         fleet.run(LONG);
         assert_eq!((taken(&fleet, "Forget"), taken(&fleet, "Replicate")), (0, placed));
-        assert!(fleet.reason(coordinator).contains("check the network"));
+        assert!(fleet.reason(coordinator).contains("the network between"));
     }
 }
 
