@@ -186,7 +186,7 @@ def measure(run: Run) -> Any:
                 for label, depth in run.depths(workload.name, PIPELINE).items():
                     try:
                         rows[label] = measure_workload(run, servers, workload, depth, table)
-                        progress(f"{tables.span([rows[label]]):>7}  {label}")
+                        progress(f"{tables.ratio_cell(rows[label]):>7}  {label}")
                     except BenchError as error:
                         failures.append(f"{label}: {error}")
                         progress(f"FAILED {failures[-1]}")
@@ -206,8 +206,7 @@ def headline(data: Any) -> str:
     return (
         f"{statistics.geometric_mean(ratios):.2f} of the better peer's CPU time, as the geometric "
         f"mean of {len(ratios)} workloads (median {statistics.median(ratios):.2f}); "
-        f"{sum(it > 1 for it in ratios)} of them are above 1.0, including "
-        f"{tables.tie_count(sorted_rows(data, above=1).values())} ties"
+        f"{sum(it > 1 for it in ratios)} of them are above 1.0"
     )
 
 
@@ -223,8 +222,7 @@ def render(data: Any) -> list[str]:
             pipelines of up to {PIPELINE} operations. Lazy freeing counts; restoring the input after
             a batch does not. The lowest ratios are those of COPY, because redpoll shares a large
             collection until one side changes it. A workload fails on an error reply, or if its replies drift.
-            `scripts/bench --suite commands` prints all ratios in about 15 minutes, and
-            `--only 'ZADD;bitmap'` selects workloads by name. The table has the ratios above 1.0."""),
+            `scripts/bench --suite commands` prints all ratios. The table has the ratios above 1.0."""),
         *(tables.comparison("nanoseconds per operation", slower) if slower else []),
     ]
 
@@ -239,5 +237,5 @@ def chart(data: Any) -> str:
 
 
 SECTION = Section(
-    "commands", "All commands", measure, render, headline, chart, render_all, is_optional=True
+    "commands", "All commands", measure, render, chart, render_all, is_optional=True
 )

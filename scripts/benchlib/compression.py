@@ -174,12 +174,4 @@ def render(data: Any) -> list[str]:
     ]
 
 
-def headline(data: Any) -> str:
-    gain = data["capacity"][ALL]
-    return (
-        f"with `value-compression yes`, {gain:.1f} times as many values of a mixed corpus fit as "
-        "without it, but requests take more CPU time"
-    )
-
-
-SECTION = Section("compression", "Compression", measure, render, headline, is_optional=True)
+SECTION = Section("compression", "Compression", measure, render, is_optional=True)

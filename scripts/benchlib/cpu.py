@@ -90,10 +90,4 @@ def render(data: Any) -> list[str]:
         pipelines, [most of that time is the kernel's](decisions/0005-where-the-time-goes.md).""")
 
 
-def headline(data: Any) -> str:
-    pipelined = tables.span(data["rows"][case[0]] for case in CASES if case[1] > 1)
-    single = tables.span(data["rows"][case[0]] for case in CASES if case[1] == 1)
-    return f"{pipelined} of the better peer's for common commands in pipelines, {single} without"
-
-
-SECTION = Section("cpu", "CPU time per request", measure, render, headline)
+SECTION = Section("cpu", "CPU time per request", measure, render)

@@ -88,9 +88,4 @@ def render(data: Any) -> list[str]:
     ]
 
 
-def headline(data: Any) -> str:
-    during = data["rows"][DURING]
-    return f"p99.9 is {tables.median(during)} ms ({tables.peer_medians(during, 'ms')})"
-
-
-SECTION = Section("defrag", "Latency during defragmentation", measure, render, headline)
+SECTION = Section("defrag", "Latency during defragmentation", measure, render)

@@ -36,10 +36,6 @@ BUSY_PERCENT_MAX = 60
 
 # The shapes of a deployment. Only deployments of one shape are compared.
 CLUSTER, GATEWAY, STANDALONE = "cluster client", "gateway", "standalone nodes"
-TITLES = {
-    CLUSTER: "with a cluster client, relative to a Valkey cluster",
-    GATEWAY: "through the gateway, relative to twemproxy",
-}
 # The program that each optional peer needs.
 PROGRAMS = {"twemproxy": "nutcracker", "memcached": "memcached"}
 MEMORY = "resident bytes per value"
@@ -281,23 +277,22 @@ def render_shape(shape: str, result: Any, peer: str) -> list[str]:
 def render(data: Any) -> list[str]:
     lines = tables.paragraph(f"""
         Each table compares deployments of the same shape. The column *redpoll* is
-        [the recommended cache](operating/autopilot.md#a-cache), with the settings of the chart's
+        [the recommended cache](operating/cache.md), with the settings of the chart's
         preset: {SHARDS} shards with one replica each, and `allkeys-adaptive`. A *{CLUSTER}* sends
         each request directly to its primary, on redpoll and on a Valkey cluster with `allkeys-lru`.
         Clients of the *{GATEWAY}* are spread over all nodes, so five requests in six are forwarded;
         twemproxy is in front of {SHARDS} Valkey primaries with one replica each. The *{STANDALONE}*
         and memcached are {SHARDS} servers without replicas, among which the client divides the keys.""")
-    details: dict[str, Rounds] = {}
+    hits: dict[str, Rounds] = {}
     busy: dict[str, Rounds] = {}
     for shape, result in data["shapes"].items():
         lines += render_shape(shape, result, data["peers"][shape])
-        for name, sizes in result["rows"].get(MEMORY, {}).items():
-            capacity = [1024 * MB / it for it in sizes]
-            details[f"{shape}: {name}"] = {"values per GB": capacity, HITS: result["rows"][HITS][name]}
+        for name in result["rows"].get(MEMORY, {}):
+            hits[f"{shape}: {name}"] = {HITS: result["rows"][HITS][name]}
             busy[f"{shape}: {name}"] = {case: [max(it[name])] for case, it in result["busy"].items()}
-    if not details:
+    if not hits:
         return lines
-    lines += tables.comparison("deployment", details, has_ratio=False)
+    lines += tables.comparison("deployment", hits, has_ratio=False)
     lines += tables.comparison("busy share of the core in the busiest round, %", busy, has_ratio=False)
     lines += tables.paragraph(f"""
         One deployment runs at a time. Each round starts it again and fills it to
@@ -305,7 +300,9 @@ def render(data: Any) -> list[str]:
         share one core, so each has one worker. CPU time, wake-ups and the growth of resident memory
         are sums over all processes, replicas and proxy included. As under the chart, redpoll has an
         `http-port`, and a container limit {data["room_megabytes"]} MB above `maxmemory`, which it
-        reads from stand-in cgroup files. The idle rows are for the full cache without clients.""")
+        reads from stand-in cgroup files. The idle rows are for the full cache without clients. In
+        nodes this small, buffers are a visible part of the memory per value;
+        [larger nodes](#values-per-gigabyte) are measured below.""")
     lines += tables.paragraph(f"""
         On another core, {CLIENTS} clients send {data["rate"]:,} requests or
         {data["rate"] * LOADS[16][0]:,.0f} pipelines a second, at random times and without waiting
@@ -320,21 +317,4 @@ def render(data: Any) -> list[str]:
         measures the queue for the core; a lower `--rate` avoids that.""")
 
 
-def headline(data: Any) -> str:
-    prefixes = {"CPU time": "CPU per", "p99": "p99", "idle CPU time": IDLE_CPU, "memory": MEMORY}
-    parts = []
-    for shape, title in TITLES.items():
-        rows = valid_rows(data["shapes"][shape], data["peers"][shape])
-        compared = {label: it for label, it in rows.items() if tables.better_peer(it)}
-        spans = []
-        for figure, prefix in prefixes.items():
-            found = [it for label, it in compared.items() if label.startswith(prefix)]
-            # A range without the cases that filled the core would look better than it is.
-            is_partial = figure == "p99" and len(found) < len(data["shapes"][shape]["busy"])
-            spans.append(f"{figure} {tables.span(found) if found and not is_partial else 'not measured'}")
-        if compared:
-            parts.append(f"{title}: {', '.join(spans)}")
-    return "; ".join(parts)
-
-
-SECTION = Section("deployment", "The recommended cache", measure, render, headline)
+SECTION = Section("deployment", "The recommended cache", measure, render)

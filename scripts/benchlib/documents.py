@@ -180,12 +180,6 @@ def render(data: Any) -> list[str]:
     ]
 
 
-def headline(data: Any) -> str:
-    cpu = data["cpu"]
-    get, write = (tables.span_of([(cpu[name], cpu[PAIRS[name]])]) for name in ("JSON.GET", "JSON.SET"))
-    return f"JSON.GET takes {get} times the CPU time of GET, and JSON.SET {write} of SET's"
-
-
 SECTION = Section(
-    "documents", "JSON documents and Bloom filters", measure, render, headline, is_optional=True
+    "documents", "JSON documents and Bloom filters", measure, render, is_optional=True
 )

@@ -97,12 +97,4 @@ def chart(data: Any) -> str:
     return charts.memory_over_time(series, data["seconds"], data["limit_mb"], sizes)
 
 
-def headline(data: Any) -> str:
-    peak = summary(data)["peak"]
-    return (
-        f"with a limit of {data['limit_mb']:.0f} MB and drifting value sizes, resident memory "
-        f"peaks at {tables.median(peak)} MB ({tables.peer_medians(peak, 'MB')})"
-    )
-
-
-SECTION = Section("drift", "Memory at maxmemory", measure, render, headline, chart, is_timed=False)
+SECTION = Section("drift", "Memory at maxmemory", measure, render, chart, is_timed=False)

@@ -94,7 +94,7 @@ def render(data: Any) -> list[str]:
         lines += tables.comparison(f"values of {label}", rows, has_ratio=False)
     return lines + tables.paragraph(f"""
         A primary and its replica have the settings of [the recommended
-        cache](operating/autopilot.md#a-cache), and are full at {data["maxmemory"] // MB} MB. They
+        cache](operating/cache.md), and are full at {data["maxmemory"] // MB} MB. They
         run without a cluster, so that this one shard gets all the load that the machine can
         generate. For {data["periods"]} seconds, the replica is stopped for
         {replication.PAUSED_SHARE:.0%} of every second, while 20 connections write new keys as fast
@@ -104,14 +104,4 @@ def render(data: Any) -> list[str]:
         The columns differ only in [`repl-flow-control`](operating/replication.md#flow-control).""")
 
 
-def headline(data: Any) -> str:
-    label, rows = list(data["sizes"].items())[-1]
-    results = (
-        f"{tables.median(rows[WRITTEN], it)} MB/s {it} "
-        f"(full syncs: {float(tables.median(rows[FULL_SYNCS], it)):g})"
-        for it in COLUMNS
-    )
-    return f"writes of {label} reach {', and '.join(results)}"
-
-
-SECTION = Section("flow-control", "A cache with a slow replica", measure, render, headline)
+SECTION = Section("flow-control", "A cache with a slow replica", measure, render)

@@ -47,10 +47,6 @@ def render_keys(data: Any) -> list[str]:
         of 16 bytes.""")
 
 
-def headline_keys(data: Any) -> str:
-    return f"{tables.span(data['rows'].values())} of the better peer's, for values up to 500 bytes"
-
-
 @dataclass(frozen=True)
 class Shape:
     """A dataset. Each step runs Lua statements a number of times (see `Client.repeat`)."""
@@ -179,7 +175,7 @@ def measure_shapes(run: Run) -> Any:
         for shape in selected:
             sizes = pool.map(partial(resident_mb_if_supported, run, shape), run.templates)
             rows[shape.label] = {name: [size] for name, size in zip(run.templates, sizes) if size}
-            progress(f"shapes: {tables.span([rows[shape.label]])} {shape.label}")
+            progress(f"shapes: {tables.ratio_cell(rows[shape.label])} {shape.label}")
     return {"rows": rows}
 
 
@@ -197,18 +193,5 @@ def render_shapes(data: Any) -> list[str]:
         was just built or copied can take 2 MB more.""")
 
 
-def headline_shapes(data: Any) -> str:
-    rows = data["rows"]
-    ratios = tables.ratios(rows.values())
-    larger = sum(it > 1 for it in ratios)
-    return (
-        f"{mean_ratio(data):.2f} of the better peer's, as the geometric mean of {len(rows)} "
-        f"datasets (median {statistics.median(ratios):.2f}) that range from {tables.span(rows.values())}; "
-        f"{larger} of the {len(rows)} are above 1.0"
-    )
-
-
-KEYS = Section("keys", "Bytes per key", measure_keys, render_keys, headline_keys, is_timed=False)
-SECTION = Section(
-    "shapes", "Memory by dataset", measure_shapes, render_shapes, headline_shapes, is_timed=False
-)
+KEYS = Section("keys", "Bytes per key", measure_keys, render_keys, is_timed=False)
+SECTION = Section("shapes", "Memory by dataset", measure_shapes, render_shapes, is_timed=False)

@@ -167,13 +167,4 @@ def render(data: Any) -> list[str]:
     ]
 
 
-def headline(data: Any) -> str:
-    local = tables.span_of((it[LOCAL], it[OWN]) for it in data["cpu"].values())
-    forwarded = tables.span_of((it[FORWARDED], it[OWN]) for it in data["cpu"].values())
-    return (
-        f"{local} of the own port's CPU time for a node's own slots; "
-        f"forwarding adds {forwarded} of it to the owner's time"
-    )
-
-
-SECTION = Section("gateway", "The gateway", measure, render, headline, is_optional=True)
+SECTION = Section("gateway", "The gateway", measure, render, is_optional=True)

@@ -147,8 +147,4 @@ def read_rates(data: Any) -> dict[str, tuple[list[float], list[float]]]:
     }
 
 
-def headline(data: Any) -> str:
-    return f"linearizable GET has {tables.span_of(read_rates(data).values())} of the throughput of plain GET"
-
-
-SECTION = Section("guarantee", "The durability guarantee", measure, render, headline)
+SECTION = Section("guarantee", "The durability guarantee", measure, render)

@@ -200,8 +200,4 @@ def render(data: Any) -> list[str]:
     ]
 
 
-def headline(data: Any) -> str:
-    return f"a quiet client's p99 is {tables.span(data['p99'].values())} of the better peer's"
-
-
-SECTION = Section("neighbours", "Noisy neighbours", measure, render, headline)
+SECTION = Section("neighbours", "Noisy neighbours", measure, render)

@@ -77,14 +77,6 @@ def render_snapshot(data: Any) -> list[str]:
         depends on how much is overwritten during the snapshot.""")
 
 
-def headline_snapshot(data: Any) -> str:
-    memory = data["rows"][EXTRA_MEMORY]
-    return (
-        f"under writes, {tables.span([data['rows'][DURATION]])} of the better peer's time, and "
-        f"{tables.median(memory)} MB of additional memory ({tables.peer_medians(memory, 'MB')})"
-    )
-
-
 def measure_failover(run: Run) -> Any:
     rows: dict[str, Rounds] = {}
     for number in range(run.rounds):
@@ -111,14 +103,6 @@ def render_failover(data: Any) -> list[str]:
         A new cluster has {failover.SHARDS} primaries with one replica each, and
         `cluster-node-timeout {NODE_TIMEOUT_MS}`. One primary is killed with SIGKILL, and a client
         retries a write on its replica every 2 ms.""")
-
-
-def headline_failover(data: Any) -> str:
-    row = data["rows"][FIRST_WRITE]
-    return (
-        f"with a node timeout of {NODE_TIMEOUT_MS:,} ms, writes resume after "
-        f"{tables.median(row)} ms ({tables.peer_medians(row, 'ms')}), a ratio of {tables.span([row])}"
-    )
 
 
 def move_slots(pair: Any) -> None:
@@ -175,13 +159,6 @@ def render_migration(data: Any) -> list[str]:
         has one core. Clients send a SET every half millisecond, until one second after the move.""")
 
 
-def headline_migration(data: Any) -> str:
-    row, megabytes = data["rows"][DURATION], data["keys"] * migration.VALUE_BYTES / 2 / MB
-    return f"{megabytes:,.0f} MB move in {tables.median(row)} s ({tables.peer_medians(row, 's')})"
-
-
-SNAPSHOT = Section("snapshot", "Snapshots", measure_snapshot, render_snapshot, headline_snapshot)
-FAILOVER = Section("takeover", "Failover", measure_failover, render_failover, headline_failover)
-MIGRATION = Section(
-    "slots", "Slot migration", measure_migration, render_migration, headline_migration
-)
+SNAPSHOT = Section("snapshot", "Snapshots", measure_snapshot, render_snapshot)
+FAILOVER = Section("takeover", "Failover", measure_failover, render_failover)
+MIGRATION = Section("slots", "Slot migration", measure_migration, render_migration)

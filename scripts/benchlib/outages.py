@@ -208,12 +208,4 @@ def render(data: Any) -> list[str]:
     ]
 
 
-def headline(data: Any) -> str:
-    rows = {event: data["rows"][f"{event}: {ERRORS}"] for event in EVENTS}
-    return "clients see errors " + ", and ".join(
-        f"for {tables.median(it)} s in a {event} ({tables.peer_medians(it, 's')})"
-        for event, it in rows.items()
-    )
-
-
-SECTION = Section("outages", "Crashes and rolling updates", measure, render, headline)
+SECTION = Section("outages", "Crashes and rolling updates", measure, render)

@@ -6,7 +6,6 @@ import hashlib
 import multiprocessing
 import os
 import pathlib
-import platform
 import shlex
 import shutil
 import subprocess
@@ -14,7 +13,7 @@ import sys
 import time
 from typing import Any
 
-from . import aliases, page, peers, published
+from . import aliases, answers, page, peers, published, tables
 from .client import BenchError
 from .results import Origin, Results
 from .run import OURS, Run, Section, progress
@@ -22,21 +21,42 @@ from .run import OURS, Run, Section, progress
 SECTIONS = {section.name: section for section in published.SECTIONS}
 PAGE = page.ROOT / "docs/benchmarks.md"
 STORE = page.ROOT / "target/bench"
+# The raw results of PAGE. They are committed, so that one section can be measured again alone.
+PUBLISHED = page.ROOT / "scripts/bench-results"
 LOOPBACK = "--bind 127.0.0.1"
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
-    add("--publish", action="store_true", help="measure missing sections; write docs/benchmarks.md")
+    add(
+        "--publish",
+        action="store_true",
+        help="measure the sections of --suite, or else those whose stored results are from another "
+        "binary; then write the published pages",
+    )
     add("--binary", help="a release binary to measure, instead of building one")
     add("--commit", help="with --publish: the commit of --binary (default HEAD)")
     add("--fresh", action="store_true", help="with --publish: discard the stored results")
-    add("--render", action="store_true", help="with --publish: write the page without measuring")
-    add("--traces", type=pathlib.Path, help="the directory of the traces for --suite traces")
-    add("--values", type=pathlib.Path, help="the values for the suites compression and documents")
-    add("--rate", type=positive, help="requests per second, for --suite deployment")
-    add("--update", action="store_true", help="with --suite: replace these sections of the page")
-    add("--results", default=STORE, help="with --publish: the directory of the raw results")
+    add("--render", action="store_true", help="write the published pages without measuring")
+    add(
+        "--traces",
+        type=pathlib.Path,
+        help="for traces: a directory of traces, in the format of docs/decisions/0006-eviction.md",
+    )
+    add(
+        "--values",
+        type=pathlib.Path,
+        help="for compression and documents: a directory of .bin files, which hold values, each after "
+        "its length as a little-endian 32-bit integer; the page quotes its file CREDIT, if any",
+    )
+    add("--rate", type=positive, help="for deployment: requests per second")
+    add("--update", action="store_true", help="with --suite: print these sections and publish them")
+    add(
+        "--results",
+        type=pathlib.Path,
+        help="the directory of the stored results (default scripts/bench-results, or with --out "
+        "target/bench)",
+    )
 
 
 def server_template(binary: str) -> str:
@@ -108,17 +128,25 @@ def find_origin(run: Run, commit: str | None, records: dict[str, Any]) -> Origin
         "commit": commit or next(known, None) or page.commit(),
         "binary": digest,
         "machine": page.machine(),
-        "host": platform.node(),
         "peers": list(run.templates)[1:],
         "scale": run.scale,
     }
+
+
+def measure_conclusively(section: Section, run: Run) -> Any:
+    """Measures a section, and adds the rounds of a second run if a row is inconclusive."""
+    data = section.measure(run)
+    if any(tables.Verdict.INCONCLUSIVE.value in line for line in section.render(data)):
+        progress(f"{section.name}: repeating, because the rounds disagree")
+        return tables.pooled(data, section.measure(run), run.rounds)
+    return data
 
 
 def measure_and_store(section: Section, run: Run, results: Results, origin: Origin) -> None:
     start = time.monotonic()
     progress(f"{section.name}: started")
     try:
-        results.save(section.name, origin, run.rounds, section.measure(run))
+        results.save(section.name, origin, run.rounds, measure_conclusively(section, run))
     except BenchError as error:
         sys.exit(f"{section.name}: {error}")
     progress(f"{section.name}: stored after {time.monotonic() - start:.0f} s")
@@ -153,12 +181,21 @@ def measure_page(options: argparse.Namespace, results: Results) -> list[str]:
     run = prepare(options)
     records = {} if options.fresh else results.load()
     origin = find_origin(run, options.commit, records)
-    results.require_origin(records, origin)
     if options.fresh:
         results.clear()
-    current = [name for name, it in records.items() if it["origin"]["binary"] == origin["binary"]]
+    current = [name for name, it in records.items() if it["origin"] == origin]
     missing = [it for it in SECTIONS.values() if it.name not in current and not it.is_optional]
     return measure_all(sections or missing, run, results, origin)
+
+
+def write_pages(results: Results, path: pathlib.Path) -> None:
+    records = results.load()
+    if not records:
+        raise BenchError(f"{results.directory} has no results; the page is unchanged")
+    published.write_pages(path, records)
+    if path == PAGE:
+        answers.write_readme_table(page.ROOT / "README.md", records)
+    progress(f"written to {path}")
 
 
 def publish(options: argparse.Namespace) -> None:
@@ -167,29 +204,24 @@ def publish(options: argparse.Namespace) -> None:
     is_trial = options.scale != 1 or (options.rounds or published.MIN_ROUNDS) < published.MIN_ROUNDS
     if is_trial and not options.out:
         raise BenchError("a trial with --scale or fewer than five --rounds needs --out")
-    results = Results(pathlib.Path(options.results))
+    results = Results(options.results or (STORE if options.out else PUBLISHED))
     failed = [] if options.render else measure_page(options, results)
-    records = results.load()
-    if not records:
-        raise BenchError(f"{results.directory} has no results; the page is unchanged")
-    path = pathlib.Path(options.out or PAGE)
-    published.write_page(path, records)
-    if not options.out:
-        published.write_readme_summary(page.ROOT / "README.md", records)
-    progress(f"written to {path}")
+    write_pages(results, pathlib.Path(options.out or PAGE))
     if failed:
         raise BenchError(f"failed sections; repeat them with --publish --suite {','.join(failed)}")
 
 
 def print_section(section: Section, run: Run, options: argparse.Namespace) -> list[str]:
-    """Measures a section and prints it, without storing its results; returns its lines."""
+    """Measures a section and prints it; returns its lines. Only `--update` stores the results."""
     if options.update and (run.only or run.scale != 1 or run.rounds < published.MIN_ROUNDS):
         raise BenchError("--update takes neither --only, --scale nor fewer than five --rounds")
-    data = section.measure(run)
+    data = measure_conclusively(section, run) if options.update else section.measure(run)
     lines = (section.render_all or section.render)(data)
     print("\n".join([f"## {section.title}", "", *lines]), flush=True)
     if options.update:
-        published.update_section(PAGE, section, data, find_origin(run, options.commit, {}))
+        results = Results(options.results or PUBLISHED)
+        results.save(section.name, find_origin(run, options.commit, results.load()), run.rounds, data)
+        write_pages(results, PAGE)
     if options.out:
         directory = pathlib.Path(options.out).parent
         directory.mkdir(parents=True, exist_ok=True)

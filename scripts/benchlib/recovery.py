@@ -63,8 +63,4 @@ def render(data: Any) -> list[str]:
         compresses them, because `rdbcompression` is on by default.""")
 
 
-def headline(data: Any) -> str:
-    return f"{tables.span(data['rows'].values())} of the better peer's time"
-
-
-SECTION = Section("recovery", "Snapshot and sync times", measure, render, headline)
+SECTION = Section("recovery", "Snapshot and sync times", measure, render)

@@ -147,15 +147,4 @@ def render(data: Any) -> list[str]:
     ]
 
 
-def headline(data: Any) -> str:
-    gain = tables.span_of((it[f"{OURS}, 1 thread"], it[f"{OURS}, 2 threads"]) for it in data["elapsed"].values())
-    written = data["paused"]["64 KB: written, MB/s"]
-    syncs = data["paused"]["64 KB: full syncs"]
-    results = (f"{it} {tables.median(written, it)} MB/s with {syncs[it][0]:.0f} full syncs" for it in written)
-    return (
-        f"two threads catch up {gain} times as fast as one. Writes of 64 KB beside a replica that is "
-        f"paused {PAUSED_SHARE:.0%} of the time: {', '.join(results)}"
-    )
-
-
-SECTION = Section("replication", "Replicas that fall behind", measure, render, headline)
+SECTION = Section("replication", "Replicas that fall behind", measure, render)

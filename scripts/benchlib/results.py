@@ -9,8 +9,6 @@ from .client import BenchError
 
 # The commit, binary, machine, peers and scale of a measurement.
 Origin = dict[str, Any]
-# The sections of a page may differ only in these fields. The page names the commit of each.
-BUILD_FIELDS = ("commit", "binary")
 
 
 class Results:
@@ -20,7 +18,7 @@ class Results:
         self.directory = directory
 
     def load(self) -> dict[str, Any]:
-        """Returns the records by section name. Raises if their origins differ."""
+        """Returns the records by section name."""
         records = {}
         for path in sorted(self.directory.glob("*.section.json")):
             try:
@@ -29,27 +27,16 @@ class Results:
             except (ValueError, KeyError, TypeError) as error:
                 raise BenchError(f"{path} is corrupt ({error!r}); delete it") from None
             records[path.name.removesuffix(".section.json")] = record
-        for record in records.values():
-            self.require_origin(records, record["origin"])
         return records
-
-    def require_origin(self, records: dict[str, Any], origin: Origin) -> None:
-        for name, record in records.items():
-            for field, value in origin.items():
-                stored = record["origin"].get(field)
-                if field not in BUILD_FIELDS and stored != value:
-                    raise BenchError(
-                        f"section {name} in {self.directory} was measured with {field} {stored}, "
-                        f"not {value}. A page cannot mix them; --fresh discards the stored results"
-                    )
 
     def save(self, name: str, origin: Origin, rounds: int, data: Any) -> None:
         self.directory.mkdir(parents=True, exist_ok=True)
         date = str(datetime.date.today())
         temporary = self.directory / f"{name}.tmp"
-        temporary.write_text(
-            json.dumps({"origin": origin, "date": date, "rounds": rounds, "data": data})
-        )
+        text = json.dumps({"origin": origin, "date": date, "rounds": rounds, "data": data})
+        # Further digits are noise, and would triple the size of the files.
+        rounded = json.loads(text, parse_float=lambda it: float(f"{float(it):.4g}"))
+        temporary.write_text(json.dumps(rounded, ensure_ascii=False) + "\n")
         temporary.replace(self.directory / f"{name}.section.json")
 
     def clear(self) -> None:

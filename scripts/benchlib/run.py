@@ -1,4 +1,4 @@
-"""The parameters of a benchmark run, and the interface of a section of the published page."""
+"""The parameters of a benchmark run, and the interface of a published section."""
 
 import contextlib
 import os
@@ -78,8 +78,6 @@ class Section:
     title: str
     measure: Callable[[Run], Any]
     render: Callable[[Any], list[str]]
-    # One sentence for the summary.
-    headline: Callable[[Any], str]
     # An SVG image, which the page expects in the file `benchmarks-NAME.svg`.
     chart: Callable[[Any], str] | None = None
     # The output on a terminal, if it has more detail than the page.

@@ -128,4 +128,4 @@ def render(data: Any) -> list[str]:
     ]
 
 
-SECTION = Section("scaling", "Scaling over sockets", measure, render, headline, is_optional=True)
+SECTION = Section("scaling", "Scaling over sockets", measure, render, is_optional=True)

@@ -183,8 +183,4 @@ def render(data: Any) -> list[str]:
     return lines + tables.comparison("ratio of requests per second", data["workers"], False)
 
 
-def headline(data: Any) -> str:
-    return f"{tables.span(data['rows'].values())} of the better peer's CPU time per request"
-
-
-SECTION = Section("scripting", "Lua scripts", measure, render, headline)
+SECTION = Section("scripting", "Lua scripts", measure, render)

@@ -1,14 +1,29 @@
 """Statistics over rounds, and Markdown tables that compare redpoll with its peers."""
 
-import re
+import enum
 import statistics
 import textwrap
 from collections.abc import Iterable, Mapping
+from typing import Any
 
 from .run import OURS, Rounds
 
 # Figures that differ by no more than this share count as equal.
 TOLERANCE = 0.02
+# The same, if each side has won a round.
+NOISE = 0.05
+# If each side has won a round, the rounds' ratios may differ by at most this factor.
+SPREAD_MAX = 1.5
+
+
+class Verdict(enum.Enum):
+    """What the rounds of a comparison show."""
+
+    CLEAR = "clear"
+    TIE = "a tie"
+    # One side is ahead in most rounds.
+    LIKELY = "likely"
+    INCONCLUSIVE = "inconclusive"
 
 
 def better_peer(rounds: Rounds) -> list[float] | None:
@@ -28,67 +43,64 @@ def ratio(rounds: Rounds) -> float | None:
     return statistics.median(round_ratios(rounds[OURS], best)) if best else None
 
 
-def is_tie(ours: list[float], theirs: list[float]) -> bool:
-    """Whether the ratio is close to 1, or the rounds disagree on which side is ahead."""
+def verdict(ours: list[float], theirs: list[float]) -> Verdict:
     found = round_ratios(ours, theirs)
-    # Without this allowance, more rounds would make a tie more likely.
+    # Without this allowance, more rounds would make a disagreement more likely.
     outliers = len(found) // 8
-    is_close = abs(statistics.median(found) - 1) <= TOLERANCE
-    return is_close or found[outliers] <= 1 <= found[-1 - outliers]
-
-
-def tie_count(rows: Iterable[Rounds]) -> int:
-    return sum(is_tie(it[OURS], best) for it in rows if (best := better_peer(it)))
+    low, high = found[outliers], found[-1 - outliers]
+    distance = abs(statistics.median(found) - 1)
+    if not low <= 1 <= high:
+        return Verdict.TIE if distance <= TOLERANCE else Verdict.CLEAR
+    if high > SPREAD_MAX * low:
+        return Verdict.INCONCLUSIVE
+    return Verdict.TIE if distance <= NOISE else Verdict.LIKELY
 
 
 def ratio_text(ours: list[float], theirs: list[float]) -> str:
-    """A ratio as every table prints it: in bold, or else marked as a tie.
+    """A ratio as every table prints it.
 
-    The rounds' range follows if dividing the printed medians gives another result, or if only
-    that range makes the ratio a tie.
+    The rounds' range follows if they disagree, or if dividing the printed medians gives another
+    result.
     """
     found = round_ratios(ours, theirs)
     middle = statistics.median(found)
+    spread = f" (rounds: {found[0]:.2f} to {found[-1]:.2f})"
+    match verdict(ours, theirs):
+        case Verdict.INCONCLUSIVE:
+            return Verdict.INCONCLUSIVE.value
+        case Verdict.TIE:
+            return f"{middle:.2f}, {Verdict.TIE.value}"
+        case Verdict.LIKELY:
+            return f"{middle:.2f}{spread}"
     one, other = (float(number(statistics.median(it)).replace(",", "")) for it in (ours, theirs))
-    is_tied = is_tie(ours, theirs)
-    text = f"{middle:.2f}, a tie" if is_tied else f"**{middle:.2f}**"
-    differs_from_row = abs(one - middle * other) > TOLERANCE * one
-    is_tied_by_spread = is_tied and abs(middle - 1) > TOLERANCE
-    if len(found) > 1 and (differs_from_row or is_tied_by_spread):
-        text += f" (rounds: {found[0]:.2f} to {found[-1]:.2f})"
-    return text
+    differs_from_row = len(found) > 1 and abs(one - middle * other) > TOLERANCE * one
+    return f"**{middle:.2f}**{spread * differs_from_row}"
 
 
-def largest_losses(lines: list[str]) -> list[tuple[float, str, str]]:
-    """The ratio, heading and row of the largest loss in each `comparison` table. No tie is a loss."""
-    found = []
-    table = rf"(?m)^\| ([^|]*) \| {OURS} \|.* ratio \|\n((?:\|.*\n)+)"
-    for heading, body in re.findall(table, "\n".join(lines)):
-        rows = re.findall(r"(?m)^\| ([^|]*) \|.*\*\*([\d.]+)\*\*", body)
-        if losses := [(float(it), heading, label) for label, it in rows if float(it) > 1]:
-            found.append(max(losses))
-    return found
+def ratio_cell(rounds: Rounds) -> str:
+    """The text of redpoll's ratio to the better peer."""
+    best = better_peer(rounds)
+    return ratio_text(rounds[OURS], best) if best else "n/a"
 
 
 def ratios(rows: Iterable[Rounds]) -> list[float]:
     return [it for it in map(ratio, rows) if it is not None]
 
 
-def span(rows: Iterable[Rounds]) -> str:
-    """The range of the rows' ratios to the better peer, as text."""
-    return span_of((it[OURS], best) for it in rows if (best := better_peer(it)))
+def pooled(first: Any, second: Any, rounds: int) -> Any:
+    """Joins the raw results of two runs of a section, with `rounds` rounds each.
 
-
-def span_of(pairs: Iterable[tuple[list[float], list[float]]]) -> str:
-    """The range of ratios as every summary prints it, with the number of ties."""
-    pairs = list(pairs)
-    found = [statistics.median(round_ratios(*it)) for it in pairs]
-    ties = sum(is_tie(*it) for it in pairs)
-    low, high = f"{min(found):.2f}", f"{max(found):.2f}"
-    text = low if low == high else f"{low} to {high}"
-    if ties == len(pairs):
-        return f"{text} (a tie)"
-    return f"{text} (a tie in {ties} of {len(pairs)} cases)" if ties else text
+    A figure that is measured once keeps its second value. So does a table whose rows or servers
+    differ between the runs, because its rounds would no longer pair up.
+    """
+    match first, second:
+        case dict(), dict() if first.keys() == second.keys():
+            return {key: pooled(first[key], second[key], rounds) for key in first}
+        case [int() | float(), *_], list() if len(first) == len(second) == rounds:
+            return first + second
+        case [dict(), *_], list() if len(first) == len(second):
+            return [pooled(one, other, rounds) for one, other in zip(first, second)]
+    return second
 
 
 def number(value: float) -> str:
@@ -99,10 +111,6 @@ def median(rounds: Rounds, name: str = OURS) -> str:
     return number(statistics.median(rounds[name]))
 
 
-def peer_medians(rounds: Rounds, unit: str) -> str:
-    return ", ".join(f"{it}: {median(rounds, it)} {unit}" for it in rounds if it != OURS)
-
-
 def comparison(heading: str, rows: Mapping[str, Rounds], has_ratio: bool = True) -> list[str]:
     """A table with the median of each server, and the ratio to the better peer."""
     names = list(dict.fromkeys(name for rounds in rows.values() for name in rounds))
@@ -111,8 +119,7 @@ def comparison(heading: str, rows: Mapping[str, Rounds], has_ratio: bool = True)
     for label, rounds in rows.items():
         cells = [median(rounds, name) if name in rounds else "n/a" for name in names]
         if has_ratio:
-            best = better_peer(rounds)
-            cells.append(ratio_text(rounds[OURS], best) if best else "n/a")
+            cells.append(ratio_cell(rounds))
         lines.append(f"| {' | '.join([label, *cells])} |")
     return [*lines, ""]
 

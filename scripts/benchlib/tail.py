@@ -119,8 +119,4 @@ def chart(data: Any) -> str:
     return charts.grouped_bars("p99.9 of latency, in milliseconds", rows)
 
 
-def headline(data: Any) -> str:
-    return f"a single node's p99.9 is {tables.span(data['rows'].values())} of the better peer's"
-
-
-SECTION = Section("tail", "Tail latency", measure, render, headline, chart, is_optional=True)
+SECTION = Section("tail", "Tail latency", measure, render, chart, is_optional=True)

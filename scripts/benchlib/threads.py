@@ -55,4 +55,4 @@ def render(data: Any) -> list[str]:
     ]
 
 
-SECTION = Section("threads", "Scaling with workers", measure, render, headline)
+SECTION = Section("threads", "Scaling with workers", measure, render)

@@ -197,9 +197,4 @@ def render(data: Any) -> list[str]:
     ]
 
 
-def headline(data: Any) -> str:
-    requests, memory = (tables.span(data[it].values()) for it in ("requests", "memory"))
-    return f"{requests} of the better peer's CPU time per GET, {memory} of its memory per client"
-
-
-SECTION = Section("tls", "TLS", measure, render, headline)
+SECTION = Section("tls", "TLS", measure, render)

@@ -141,8 +141,6 @@ def render(data: Any) -> list[str]:
     checks = [it["errors"] for it in data if it["errors"]]
     errors = [max(map(abs, it)) for it in checks if None not in it]
     return [
-        "![Misses on each trace](benchmarks-traces.svg)",
-        "",
         *tables.comparison(f"compared with {base}", rows, has_ratio=False),
         *tables.paragraph(f"""
             A client reads each key of a trace, and stores it after a miss. Each trace runs once
@@ -179,10 +177,6 @@ def chart(data: Any) -> str:
     return charts.grouped_bars(f"Misses relative to {reference(data)}", rows)
 
 
-def headline(data: Any) -> str:
-    return f"`allkeys-adaptive` has {relative(data, ADAPTIVE):.2f} of the misses of {reference(data)}"
-
-
 SECTION = Section(
-    "traces", "Misses on recorded traces", measure, render, headline, chart, render_all, is_optional=True
+    "traces", "Misses on recorded traces", measure, render, chart, render_all, is_optional=True
 )

@@ -7,9 +7,10 @@ import unittest
 
 from benchlib import (
     aliases,
+    answers,
     failover,
-    footprint,
     outages,
+    publish,
     published,
     recipe,
     scaling,
@@ -21,6 +22,7 @@ from benchlib import (
 )
 from benchlib.client import BenchError
 from benchlib.results import Results
+from benchlib.run import Run, Section
 
 ORIGIN = {"commit": "abc", "binary": "1", "machine": "m", "peers": ["A", "B"], "scale": 1}
 KEYS = {"keys": 1000, "rows": {"8 bytes": {"redpoll": [40], "A": [80], "B": [50]}}}
@@ -115,50 +117,56 @@ class Page(unittest.TestCase):
         self.assertEqual(tables.ratio_text([1, 2, 3], [2, 4, 9]), "**0.50**")
         self.assertEqual(tables.ratio_text([1, 2, 8], [2, 8, 10]), "**0.50** (rounds: 0.25 to 0.80)")
 
-    def test_ratio_within_the_noise_is_a_tie(self) -> None:
+    def test_only_a_ratio_close_to_one_is_a_tie(self) -> None:
         self.assertEqual(tables.ratio_text([101], [100]), "1.01, a tie")
-        self.assertEqual(tables.ratio_text([9] + [12] * 4, [10] * 5), "1.20, a tie (rounds: 0.90 to 1.20)")
-        self.assertEqual(tables.ratio_text([9] + [12] * 8, [10] * 9), "**1.20**")
-        self.assertEqual(tables.span([{"redpoll": [101], "A": [100]}]), "1.01 (a tie)")
-        self.assertEqual(tables.span_of([([1], [2]), ([2], [2])]), "0.50 to 1.00 (a tie in 1 of 2 cases)")
+        self.assertEqual(tables.ratio_text([103], [100]), "**1.03**")
+        self.assertEqual(tables.ratio_text([99, 104, 104], [100] * 3), "1.04, a tie")
+        self.assertEqual(tables.ratio_text([99, 106, 106], [100] * 3), "1.06 (rounds: 0.99 to 1.06)")
+
+    def test_rounds_that_disagree_widely_have_no_ratio(self) -> None:
+        self.assertEqual(tables.ratio_text([80, 110, 119], [100] * 3), "1.10 (rounds: 0.80 to 1.19)")
+        self.assertEqual(tables.ratio_text([80, 110, 121], [100] * 3), "inconclusive")
+        self.assertEqual(tables.ratio_text([9] + [28] * 8, [10] * 9), "**2.80**")
+
+    def test_inconclusive_section_is_repeated_once(self) -> None:
+        def rounds_after(ours):
+            def measure(_):
+                return {"depths": [1, 16], "rows": {"GET": {"redpoll": ours, "A": [2, 2, 2]}}}
+
+            section = Section("a", "A", measure, lambda data: tables.comparison("", data["rows"]))
+            data = publish.measure_conclusively(section, Run({}, 3, 1))
+            self.assertEqual(data["depths"], [1, 16])
+            return data["rows"]["GET"]["redpoll"]
+
+        self.assertEqual(rounds_after([3, 3, 9]), [3, 3, 9])
+        self.assertEqual(rounds_after([1, 3, 9]), [1, 3, 9, 1, 3, 9])
+
+    def test_rounds_of_different_servers_are_not_pooled(self) -> None:
+        self.assertEqual(tables.pooled({"redpoll": [1], "A": [2]}, {"redpoll": [3]}, 1), {"redpoll": [3]})
 
     def test_variant_of_redpoll_is_no_peer(self) -> None:
         self.assertEqual(tables.ratio({"redpoll": [2], "redpoll, other": [1], "A": [4]}), 0.5)
 
-    def test_readme_names_the_largest_loss_that_is_no_tie(self) -> None:
-        ours = {"win": [1, 1, 1], "small": [3, 3, 3], "large": [4, 4, 4], "noisy": [1, 9, 9]}
-        rows = {label: {"redpoll": it, "A": [2, 2, 2]} for label, it in ours.items()}
-        readme = self.directory / "README.md"
-        readme.write_text("<!-- scripts/bench --publish -->\n<!-- end -->")
-        published.write_readme_summary(readme, {"keys": {"data": KEYS | {"rows": rows}}})
-        self.assertIn(":\n  - Bytes per key (value): a ratio of 2.00 in the row *large*.\n<!--", readme.read_text())
+    def test_pages_are_rendered_from_stored_results(self) -> None:
+        published.write_pages(self.directory / "page.md", self.results.load())
+        appendix = (self.directory / "page-appendix.md").read_text()
+        self.assertIn("| 8 bytes | 40.0 | 80.0 | 50.0 | **0.80** |", appendix)
+        self.assertNotIn("Trial run", appendix)
+        self.assertEqual((self.directory / "page.md").read_text().count("Not measured"), 5)
 
-    def test_page_and_readme_are_rendered_from_stored_results(self):
-        text = published.page_text(self.results.load())
-        self.assertIn("| 8 bytes | 40.0 | 80.0 | 50.0 | **0.80** |", text)
-        self.assertNotIn("Trial run", text)
-        readme = self.directory / "README.md"
-        readme.write_text("a\n<!-- scripts/bench --publish -->\nold\n<!-- end -->\nb\n")
-        published.write_readme_summary(readme, self.results.load())
-        self.assertRegex(readme.read_text(), r"^a\n<!--.*\n- Bytes per key: 0.80 .*\n<!--.*\nb\n$")
+    def test_answer_states_a_difference_only_if_the_rounds_show_one(self) -> None:
+        cases = {"20 % less": [8, 8], "30 % more": [13, 13], "about the same": [10, 10], "inconclusive": [5, 20]}
+        for text, ours in cases.items():
+            self.assertIn(text, answers.difference({"redpoll": ours, "Valkey": [10, 10]}))
 
-    def test_readme_counts_the_datasets_that_take_more_memory(self) -> None:
-        rows = {str(it): {"redpoll": [it], "A": [4], "B": [9]} for it in (1, 4, 8)}
-        records = {footprint.SECTION.name: {"data": {"rows": rows}}}
-        (item,) = published.summary(records, for_readme=True)
-        self.assertRegex(item, "0.79 of .* 1 of the 3 are above 1.0")
-
-    def test_update_adds_a_section_once_and_keeps_the_others(self) -> None:
-        path = self.directory / "page.md"
-        published.write_page(path, self.results.load())
-        for misses in (10, 5):
-            row = {traces.ADAPTIVE: misses, "A": 20}
-            data = [{"trace": "t", "percent": 25, "misses": row, "memory": row, "errors": [1, -4]}]
-            published.update_section(path, traces.SECTION, data, ORIGIN)
-        text = " ".join(path.read_text().split())
-        self.assertEqual(text.count(traces.SECTION.title), 2)
-        for part in ("has 0.25 of the misses of A", "on 0 of 1 traces", "| 8 bytes | 40.0 |"):
-            self.assertIn(part, text)
+    def test_published_pages_match_the_committed_results(self) -> None:
+        records = Results(publish.PUBLISHED).load()
+        published.write_pages(self.directory / publish.PAGE.name, records)
+        for path in self.directory.glob("benchmarks*"):
+            is_current = path.read_text() == publish.PAGE.with_name(path.name).read_text()
+            self.assertTrue(is_current, f"{path.name} is stale: run scripts/bench --render")
+        readme = (publish.PAGE.parent.parent / "README.md").read_text()
+        self.assertIn("\n".join(answers.readme_table(records)), readme)
 
     def test_truncated_trace_is_reported(self) -> None:
         path = self.directory / "a.trace"
@@ -168,20 +176,13 @@ class Page(unittest.TestCase):
 
     def test_fewer_than_five_rounds_are_marked_as_a_trial(self):
         self.results.save("keys", ORIGIN, 4, KEYS)
-        self.assertIn("Trial run", published.page_text(self.results.load()))
+        self.assertIn("Trial run", published.page_text(self.results.load(), "appendix.md"))
 
     def test_page_names_the_commit_of_each_section(self):
         records = self.results.load()
-        records["cpu"] = {"origin": ORIGIN | {"commit": "def", "binary": "2"}}
-        self.results.require_origin(records, ORIGIN)
-        expected = "commit def (CPU time per request) and commit abc (Bytes per key)"
-        self.assertEqual(published.commits(records), expected)
-
-    def test_results_of_different_origins_are_refused(self):
-        for field in ("machine", "peers", "scale"):
-            self.results.save("cpu", ORIGIN | {field: "other"}, 5, {})
-            with self.assertRaisesRegex(BenchError, f"measured with {field}"):
-                self.results.load()
+        self.assertEqual(published.origins(records), "commit abc on m")
+        records["cpu"] = {"origin": ORIGIN | {"commit": "def", "machine": "n"}}
+        self.assertRegex(published.origins(records), r"^commit def .* n \(CPU time .* abc .* m \(Bytes per key\)$")
 
     def test_corrupt_results_are_reported(self):
         (self.directory / "cpu.section.json").write_text("[]")

@@ -1,0 +1,227 @@
+"""The five questions of docs/benchmarks.md and the README's table, answered from stored results.
+
+Every comparison here is with Valkey, in a deployment of the same shape.
+"""
+
+import dataclasses
+import pathlib
+import re
+import statistics
+from collections.abc import Callable
+from typing import Any
+
+from . import capacity, cpu, deployment, outages, tables, traces
+from .compression import COMPRESSED
+from .deployment import CLUSTER, GATEWAY
+from .run import OURS, Rounds, Section
+from .tables import Verdict
+
+README_TABLE = re.compile(r"(<!-- scripts/bench --publish -->\n).*?(<!-- end -->)", re.S)
+COMMANDS = ("GET", "SET")
+
+
+@dataclasses.dataclass(frozen=True)
+class Question:
+    title: str
+    sections: list[Section]
+    # Takes the raw results of each section.
+    answer: Callable[..., list[str]]
+
+
+def beside_valkey(rounds: Rounds, unit: float = 1) -> Rounds:
+    """The rounds of redpoll and Valkey, in multiples of `unit`."""
+    names = [OURS, next(it for it in rounds if it.startswith("Valkey"))]
+    return {name: [it / unit for it in rounds[name]] for name in names}
+
+
+def difference(rounds: Rounds) -> str:
+    """How redpoll's cost compares with that of the other server, in words."""
+    ours, theirs = rounds.values()
+    ratio = statistics.median(tables.round_ratios(ours, theirs))
+    match tables.verdict(ours, theirs):
+        case Verdict.INCONCLUSIVE:
+            return "an inconclusive amount"
+        case Verdict.TIE:
+            return "about the same"
+    return f"{100 * abs(ratio - 1):.0f} % {'less' if ratio < 1 else 'more'}"
+
+
+def shape_rows(data: Any, shape: str) -> dict[str, Rounds]:
+    """The rows of one shape of the recommended cache, for redpoll and the peer of that shape."""
+    peer = data["peers"][shape]
+    rows = deployment.valid_rows(data["shapes"][shape], peer)
+    return {label: {OURS: it[OURS], peer: it[peer]} for label, it in rows.items() if peer in it}
+
+
+def everyday_cpu(data: Any, shape: str) -> dict[str, Rounds]:
+    """Microseconds per unpipelined request, by command."""
+    return {it: shape_rows(data, shape)[f"CPU per {it}, pipeline 1, µs"] for it in COMMANDS}
+
+
+def saturated_cpu(data: Any) -> dict[str, Rounds]:
+    """Microseconds per pipelined request, by command."""
+    return {it: beside_valkey(data["rows"][it], unit=1000) for it in COMMANDS}
+
+
+def everyday_rows(data: Any, shape: str) -> dict[str, Rounds]:
+    rows = {f"CPU per {command}, µs": it for command, it in everyday_cpu(data, shape).items()}
+    found = shape_rows(data, shape)
+    for command in COMMANDS:
+        if p99 := found.get(deployment.p99_row(f"{command}, pipeline 1")):
+            rows[f"p99 latency of {command}, µs"] = p99
+    return rows | {deployment.IDLE_CPU: found[deployment.IDLE_CPU]}
+
+
+def capacities(data: Any) -> list[int]:
+    """Values per gigabyte of redpoll, of redpoll with compression, and of Valkey."""
+    return [capacity.values_per_gigabyte(data, it) for it in (OURS, COMPRESSED, data["valkey"])]
+
+
+def crash_errors(data: Any) -> Rounds:
+    return beside_valkey(data["rows"][f"crash: {outages.ERRORS}"])
+
+
+def answer_misses(data: Any) -> list[str]:
+    ratio = traces.relative(data, traces.ADAPTIVE)
+    count = len({it["trace"] for it in data})
+    return [
+        *tables.paragraph(f"""
+            In the same memory, redpoll's eviction policy has **{100 * abs(1 - ratio):.0f} %
+            {"fewer" if ratio < 1 else "more"} misses** than {traces.reference(data)}, as the
+            geometric mean over {count} recorded traces. The gain depends on the workload:"""),
+        "![Misses on each trace](benchmarks-traces.svg)",
+        "",
+    ]
+
+
+def answer_memory(data: Any) -> list[str]:
+    plain, compressed, valkey = capacities(data)
+    return [
+        *tables.paragraph(f"""
+            A gigabyte holds {plain / valkey:.2f} times as many values as with Valkey, and
+            **{compressed / valkey:.1f} times as many with [compression](operating/compression.md)**,
+            which costs CPU time. The values are JSON records of about {data["value_bytes"]:.0f}
+            bytes, and the memory includes their replicas."""),
+        "| full cache | values per GB of resident memory |",
+        "|---|--:|",
+        f"| {data['valkey']} | {valkey:,.0f} |",
+        f"| {OURS} | {plain:,.0f} |",
+        f"| {COMPRESSED} | {compressed:,.0f} |",
+        "",
+    ]
+
+
+def answer_cpu(cache: Any, node: Any) -> list[str]:
+    everyday, saturated = everyday_cpu(cache, CLUSTER), saturated_cpu(node)
+    rows = everyday_rows(cache, CLUSTER)
+    rows |= {f"CPU per {command} at saturation, µs": it for command, it in saturated.items()}
+    return [
+        *tables.paragraph(f"""
+            At an everyday load of {cache["rate"]:,} requests a second, the six nodes together take
+            **{difference(everyday["SET"])} CPU time for a SET** compared with Valkey, and
+            {difference(everyday["GET"])} for a GET. The last two rows are for one node that gets
+            pipelines of 16 without pause. A request costs far less there, because the node need not
+            wake up for it."""),
+        *tables.comparison("with a cluster client", rows),
+    ]
+
+
+def answer_gateway(data: Any) -> list[str]:
+    direct, forwarded = everyday_cpu(data, CLUSTER)["GET"], everyday_cpu(data, GATEWAY)["GET"]
+    rows = everyday_rows(data, GATEWAY)
+    pipelined = shape_rows(data, GATEWAY)
+    rows |= {f"CPU per {it} in pipelines of 16, µs": pipelined[f"CPU per {it}, pipeline 16, µs"] for it in COMMANDS}
+    factor = statistics.median(forwarded[OURS]) / statistics.median(direct[OURS])
+    return [
+        *tables.paragraph(f"""
+            [The gateway](coding/gateway.md) forwards five requests in six to another node, so a
+            GET takes **{factor:.1f} times the CPU time** that it takes with a cluster client.
+            Valkey needs a proxy for one address, and the table compares with Valkey behind
+            twemproxy, at the same load."""),
+        *tables.comparison("through one address", rows),
+    ]
+
+
+def answer_failure(data: Any) -> list[str]:
+    ours, theirs = map(statistics.median, crash_errors(data).values())
+    rows = {it: beside_valkey(rounds) for it, rounds in data["rows"].items()}
+    for label, rounds in rows.items():
+        if label.endswith(outages.LOST):
+            rows[label] = {name: [sum(it)] for name, it in rounds.items()}
+    return [
+        *tables.paragraph(f"""
+            When a primary crashes, the clients of its shard get **errors for {ours:.1f} seconds**,
+            and with Valkey for {theirs:.1f}. Most of that time is the `cluster-node-timeout` of
+            {int(data["node_timeout"]) / 1000:g} seconds that both have. A rolling update restarts each
+            node in turn. Lost writes are sums over all rounds."""),
+        *tables.comparison("event", rows, has_ratio=False),
+    ]
+
+
+QUESTIONS = [
+    Question("How many misses?", [traces.SECTION], answer_misses),
+    Question("How much memory?", [capacity.SECTION], answer_memory),
+    Question("How much CPU?", [deployment.SECTION, cpu.SECTION], answer_cpu),
+    Question("What does one address cost?", [deployment.SECTION], answer_gateway),
+    Question("What happens in a failure?", [outages.SECTION], answer_failure),
+]
+
+
+def is_measured(section: Section, records: dict[str, Any]) -> bool:
+    if section.name not in records:
+        return False
+    data = records[section.name]["data"]
+    # Without twemproxy, the gateway has no rows to compare.
+    return section is not deployment.SECTION or bool(shape_rows(data, GATEWAY))
+
+
+def page_lines(records: dict[str, Any], appendix: str) -> list[str]:
+    lines = tables.paragraph("""
+        This page compares [the recommended cache](operating/cache.md), three shards with one replica
+        each, with a Valkey cluster of the same shape.""")
+    for question in QUESTIONS:
+        lines += [f"## {question.title}", ""]
+        if missing := [it.name for it in question.sections if not is_measured(it, records)]:
+            lines += [f"Not measured: run `scripts/bench --publish --suite {','.join(missing)}`.", ""]
+            continue
+        lines += question.answer(*(records[it.name]["data"] for it in question.sections))
+        anchors = {it.title: it.title.lower().replace(" ", "-") for it in question.sections}
+        links = (f"[{title}]({appendix}#{anchor})" for title, anchor in anchors.items())
+        lines += [f"Details: {' and '.join(links)}.", ""]
+    return lines
+
+
+def cpu_cells(rows: dict[str, Rounds]) -> list[str]:
+    """For redpoll and the other server: the microseconds of GET and SET."""
+    medians = ([statistics.median(it) for it in rounds.values()] for rounds in rows.values())
+    return [" / ".join(f"{it:.{int(it < 10)}f} µs" for it in server) for server in zip(*medians)]
+
+
+def readme_table(records: dict[str, Any]) -> list[str]:
+    results = {name: it["data"] for name, it in records.items()}
+    cache = results["deployment"]
+    plain, compressed, valkey = (f"{it:,}" for it in capacities(results["capacity"]))
+    gateway, twemproxy = cpu_cells(everyday_cpu(cache, GATEWAY))
+    rows = {
+        "misses on recorded traces, for every 100 with LRU": [
+            f"{100 * traces.relative(results['traces'], traces.ADAPTIVE):.0f}",
+            "100",
+        ],
+        "JSON values per gigabyte": [plain, valkey],
+        "the same with compression turned on": [compressed, "no compression"],
+        "CPU per GET / SET at everyday load, with a cluster client": cpu_cells(everyday_cpu(cache, CLUSTER)),
+        "the same through one address": [gateway, f"{twemproxy} (with twemproxy)"],
+        "CPU per GET / SET at saturation, on one node": cpu_cells(saturated_cpu(results["cpu"])),
+        "errors after a primary crashes": [
+            f"{statistics.median(it):.1f} s" for it in crash_errors(results["outages"]).values()
+        ],
+    }
+    heading = [f"| | {OURS} | {cache['peers'][CLUSTER]} |", "|---|--:|--:|"]
+    return [*heading, *(f"| {label} | {' | '.join(cells)} |" for label, cells in rows.items())]
+
+
+def write_readme_table(path: pathlib.Path, records: dict[str, Any]) -> None:
+    """Replaces the README's table. It stays as it is while one of its sections is missing."""
+    if all(is_measured(it, records) for question in QUESTIONS for it in question.sections):
+        table = "\n".join(["", *readme_table(records), "", ""])
+        path.write_text(README_TABLE.sub(lambda it: it[1] + table + it[2], path.read_text()))
