@@ -202,15 +202,16 @@ def readme_table(records: dict[str, Any]) -> list[str]:
     cache = results["deployment"]
     plain, compressed, valkey = (f"{it:,}" for it in capacities(results["capacity"]))
     gateway, twemproxy = cpu_cells(everyday_cpu(cache, GATEWAY))
+    everyday = f"CPU per GET / SET at {cache['rate']:,} requests a second"
     rows = {
-        "misses on recorded traces, for every 100 with LRU": [
+        "misses on recorded traces (Valkey's LRU is 100)": [
             f"{100 * traces.relative(results['traces'], traces.ADAPTIVE):.0f}",
             "100",
         ],
-        "JSON values per gigabyte": [plain, valkey],
+        f"values per gigabyte (JSON strings of {results['capacity']['value_bytes']:.0f} bytes)": [plain, valkey],
         "the same with compression turned on": [compressed, "no compression"],
-        "CPU per GET / SET at everyday load, with a cluster client": cpu_cells(everyday_cpu(cache, CLUSTER)),
-        "the same through one address": [gateway, f"{twemproxy} (with twemproxy)"],
+        f"{everyday}, with a cluster client": cpu_cells(everyday_cpu(cache, CLUSTER)),
+        f"{everyday}, through one address": [gateway, f"{twemproxy} (with twemproxy)"],
         "CPU per GET / SET at saturation, on one node": cpu_cells(saturated_cpu(results["cpu"])),
         "errors after a primary crashes": [
             f"{statistics.median(it):.1f} s" for it in crash_errors(results["outages"]).values()
