@@ -182,7 +182,7 @@ def page_lines(records: dict[str, Any], appendix: str) -> list[str]:
     for question in QUESTIONS:
         lines += [f"## {question.title}", ""]
         if missing := [it.name for it in question.sections if not is_measured(it, records)]:
-            lines += [f"Not measured: run `scripts/bench --publish --suite {','.join(missing)}`.", ""]
+            lines += [f"Not measured: the stored results lack {' and '.join(missing)}.", ""]
             continue
         lines += question.answer(*(records[it.name]["data"] for it in question.sections))
         anchors = {it.title: it.title.lower().replace(" ", "-") for it in question.sections}
