@@ -1,8 +1,8 @@
 //! Measurement of a replica's lag in bytes and in milliseconds.
 //!
-//! Replicas acknowledge once a second, so the distance between the log's end and the latest
-//! acknowledgement says little in between. The lag is therefore measured when an acknowledgement
-//! arrives, and continuously only while the next one is overdue.
+//! A replica may acknowledge only once a second, so the distance between the log's end and the
+//! latest acknowledgement says little in between. The lag is therefore measured when one arrives,
+//! and continuously only while the next one is overdue.
 
 use std::collections::VecDeque;
 

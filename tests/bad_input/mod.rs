@@ -2,7 +2,7 @@
 //! other clients, and not grow.
 
 mod extremes;
-mod primary;
+pub mod primary;
 
 use std::io::Write;
 use std::net::TcpStream;

@@ -11,12 +11,12 @@ use support::{TestServer, encode, eventually, free_port};
 use crate::bad_input::expect_alive;
 use crate::persistence::newer::constructed;
 
-const ID: &str = "aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa";
+pub const ID: &str = "aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa";
 /// The read timeout of the mock primary.
-const READ_TIMEOUT: Duration = Duration::from_secs(120);
+pub const READ_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A snapshot with these auxiliary fields and no keys.
-fn snapshot(output_text: &[(&str, &str)]) -> Vec<u8> {
+pub fn snapshot(output_text: &[(&str, &str)]) -> Vec<u8> {
     let text = |text: &str| [&[text.len() as u8], text.as_bytes()].concat();
     let output_text: Vec<u8> = output_text
         .iter()
@@ -25,12 +25,12 @@ fn snapshot(output_text: &[(&str, &str)]) -> Vec<u8> {
     [b"REDIS0010", &output_text[..], b"\xff", &[0; 8]].concat()
 }
 
-fn sized(copy: &[u8]) -> Vec<u8> {
+pub fn sized(copy: &[u8]) -> Vec<u8> {
     [format!("${}\r\n", copy.len()).as_bytes(), copy].concat()
 }
 
 /// Reads a request; `None` when there are no more.
-fn request(from: &mut impl BufRead) -> Option<Vec<Vec<u8>>> {
+pub fn request(from: &mut impl BufRead) -> Option<Vec<Vec<u8>>> {
     let mut line = String::new();
     from.read_line(&mut line).ok()?;
     let count: usize = line.get(1..)?.trim_end().parse().ok()?;

@@ -2,6 +2,7 @@
 //! changes, and what replicas reject.
 
 mod acknowledged_writes;
+mod acknowledgements;
 mod admission;
 mod batches;
 mod clusters;

@@ -42,12 +42,18 @@ const REFILL_BYTES: usize = 384 * 1024;
 /// stays with the primary, whose flow control and output limit then apply.
 const STALLED_BYTES_MAX: usize = 1 << 20;
 
+/// The replica acknowledges each second, and after this many bytes. The primary retains its log
+/// until then, which would otherwise take the memory of a second's writes.
+const ACKNOWLEDGE_BYTES: u64 = 1 << 20;
+
 /// The state of the stream on one connection.
 struct StreamState {
     session: Session,
     parallel: ParallelApply,
     catch_up: CatchUp,
     last_received: Millis,
+    /// The offset at which the latest acknowledgement was due.
+    acknowledged: u64,
     /// The connection's first failure. The socket is shut down then, so its input is finite.
     failure: Option<LinkError>,
     /// All input has been read.
@@ -86,6 +92,7 @@ impl PrimaryLink {
             parallel: ParallelApply::default(),
             catch_up: CatchUp::default(),
             last_received: monotonic_millis(),
+            acknowledged: self.server.log.end(),
             failure: None,
             is_drained: false,
         };
@@ -106,6 +113,10 @@ impl PrimaryLink {
             }
             if matches!(progress, Progress::Closing | Progress::BecomesReplica) {
                 return Err(self.end_of(&state.session));
+            }
+            let applied = self.server.log.end();
+            if applied.saturating_sub(state.acknowledged) >= ACKNOWLEDGE_BYTES && !is_legacy {
+                self.acknowledge(&mut state, wire, applied).await?;
             }
             let is_applied = state.is_drained && progress == Progress::NeedsInput;
             if let Some(error) = state.failure.take_if(|_| is_applied) {
@@ -235,6 +246,7 @@ impl PrimaryLink {
         wire: &mut Wire,
         offset: u64,
     ) -> Result<(), LinkError> {
+        state.acknowledged = offset;
         if !self.acknowledges()? || state.failure.is_some() {
             return Ok(());
         }
