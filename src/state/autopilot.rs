@@ -33,10 +33,10 @@ pub fn shape(settings: &Settings) -> Option<Shape> {
 }
 
 impl Autopilot {
-    /// Stores the verdict for `shape`. Returns whether it differs from the previous verdict.
+    /// Stores the verdict for `shape`. Returns whether its state or reason is new.
     pub fn publish(&self, shape: Shape, verdict: &Verdict) -> bool {
         let before = self.verdict.lock().replace((shape, verdict.clone()));
-        before.is_none_or(|before| before.1 != *verdict)
+        before.is_none_or(|(_, it)| it.state != verdict.state || it.reason != verdict.reason)
     }
 
     /// The verdict for the configured shape, or `None` if the autopilot is off. An `ok` for an

@@ -138,7 +138,7 @@ impl Pilot {
                 other[0].me.name()
             ));
         }
-        let verdict = self.delay_alarm(now, plan.verdict, timeouts.node_timeout);
+        let verdict = self.delay_alarm(now, plan.verdict, timeouts.node_timeout).decided_by(me);
         Decision { verdict, order: plan.order, repairs, is_spare }
     }
 
@@ -166,7 +166,7 @@ impl Pilot {
         Inventory::new(of, poll, dead_for, timeouts.replace_after)
     }
 
-    /// Repeats the coordinator's verdict, unless it is older than this node's own problem.
+    /// Repeats the coordinator's verdict, unless a failover or this node's own problem is newer.
     fn follow(
         &mut self,
         me: &Status,
@@ -189,9 +189,12 @@ impl Pilot {
             State::Ok if has_silent_replica => {
                 State::Working.because("this node does not reach one of its replicas")
             }
+            State::Ok if !theirs.verdict.is_current_for(me) => {
+                State::Working.because("the coordinator has yet to poll the new primaries")
+            }
             _ => theirs.verdict.clone(),
         };
-        Decision { verdict, order: None, repairs, is_spare }
+        Decision { verdict: verdict.decided_by(me), order: None, repairs, is_spare }
     }
 
     /// Gives this primary's functions to primaries that have none, as after a restart without data

@@ -338,6 +338,11 @@ impl Status {
         self.entries().find(|entry| matches!(entry.slots.first(), Some((0, _))))
     }
 
+    /// The owners of slots in this node's table.
+    pub(super) fn primaries(&self) -> BTreeSet<NodeId> {
+        self.entries().filter(|entry| entry.has_slots()).map(|entry| entry.id).collect()
+    }
+
     /// The number of slots that have an owner in this node's table.
     pub(super) fn owned_slot_count(&self) -> usize {
         self.entries().map(Entry::slot_count).sum()

@@ -1,5 +1,7 @@
 //! The autopilot's commands, and the state that it reports.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
 use super::status::{Status, Token, slots_in};
@@ -163,7 +165,7 @@ impl State {
 
     #[must_use]
     pub fn because(self, reason: impl Into<String>) -> Verdict {
-        Verdict { state: self, reason: reason.into() }
+        Verdict { state: self, reason: reason.into(), primaries: None }
     }
 }
 
@@ -172,6 +174,19 @@ impl State {
 pub struct Verdict {
     pub state: State,
     pub reason: String,
+    /// The primaries with slots when the node decided. Releases before 0.5.0 do not report them.
+    pub primaries: Option<BTreeSet<NodeId>>,
+}
+
+impl Verdict {
+    pub(super) fn decided_by(self, node: &Status) -> Verdict {
+        Verdict { primaries: Some(node.primaries()), ..self }
+    }
+
+    /// Whether the primaries in the table of `node` are those for which this was decided.
+    pub(super) fn is_current_for(&self, node: &Status) -> bool {
+        self.primaries.as_ref().is_none_or(|primaries| *primaries == node.primaries())
+    }
 }
 
 /// The coordinator's next step, or its reason for taking none.

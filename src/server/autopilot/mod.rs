@@ -208,7 +208,7 @@ fn has_majority(view: &ClusterView, poll: &Poll) -> bool {
 
 fn publish(server: &Server, shape: Shape, verdict: Verdict) {
     // Replace control characters: the reason may quote a peer, and becomes a line of INFO.
-    let verdict = verdict.state.because(verdict.reason.replace(char::is_control, " "));
+    let verdict = Verdict { reason: verdict.reason.replace(char::is_control, " "), ..verdict };
     if server.autopilot.publish(shape, &verdict) {
         let state = verdict.state.name();
         let reason = verdict.reason;

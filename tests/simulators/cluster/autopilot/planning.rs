@@ -122,6 +122,36 @@ fn moved(nodes: &[Status]) -> Result<u16, State> {
     }
 }
 
+/// A promoted replica reports its earlier verdict until it has finished a round as coordinator.
+#[test]
+fn node_repeats_an_ok_only_if_it_was_decided_for_the_current_primaries() {
+    let mut nodes = nodes(1, 2);
+    let ids: Vec<NodeId> = nodes.iter().map(|it| it.me.id).collect();
+    let promote = |nodes: &mut [Status], primary: NodeId| {
+        for Status { me, .. } in nodes {
+            me.is_replica = me.id != primary;
+            me.primary = me.is_replica.then_some(primary);
+            me.slots = if me.is_replica { vec![] } else { vec![(0, 16383)] };
+        }
+    };
+    let verdict_of = |nodes: &[Status], node: usize| {
+        Pilot::default().decide(Millis(1), ids[node], &poll_of(nodes), TIMEOUTS).verdict
+    };
+    promote(&mut nodes, ids[0]);
+    for node in 0..3 {
+        nodes[node].local.verdict = verdict_of(&nodes, node);
+        assert_eq!(nodes[node].local.verdict.state, State::Ok);
+    }
+    promote(&mut nodes, ids[1]);
+    assert_eq!(verdict_of(&nodes, 2).state, State::Working);
+    nodes[1].local.verdict = verdict_of(&nodes, 1);
+    assert_eq!(verdict_of(&nodes, 2).state, State::Ok);
+
+    let of_older_release = r#"{"state":"ok","reason":"the cluster has its desired shape"}"#;
+    nodes[1].local.verdict = serde_json::from_str(of_older_release).expect("a verdict");
+    assert_eq!(verdict_of(&nodes, 2).state, State::Ok);
+}
+
 #[test]
 fn slots_wait_until_their_target_sees_the_cluster_as_up() {
     let mut nodes = owners(3, &[8192, 8192, 0]);
