@@ -9,6 +9,8 @@ use crate::tools::cluster::status::Status;
 
 /// The share of `maxmemory` at which a node that cannot evict gets a warning.
 const NEARLY_FULL_PERCENT: u64 = 90;
+/// The share of `maxmemory` at which the size of the backlog gets a warning.
+const LARGE_BACKLOG_PERCENT: u64 = 50;
 
 /// The findings of one node. Each `what` is text that follows the node's name. `is_known` selects
 /// the obstacles that the caller reports in another way.
@@ -37,6 +39,7 @@ pub(in crate::tools::cluster) fn examine(
         let what = format!("uses {percent}% of maxmemory and cannot evict: writes may get OOM");
         found.push(Finding::warning(what, MEMORY_REMEDY));
     }
+    found.extend(large_backlog(info));
     let fields = [
         ("aof_last_write_status", Obstacle::AofFailed),
         ("rdb_last_bgsave_status", Obstacle::SaveFailed),
@@ -49,6 +52,17 @@ pub(in crate::tools::cluster) fn examine(
     }
     found.sort_by_key(|finding| !finding.is_error);
     found
+}
+
+/// The backlog counts toward `maxmemory` and is never evicted, so it displaces keys as it fills.
+fn large_backlog(info: &Info) -> Option<Finding> {
+    let backlog = info.number("repl_backlog_size");
+    let percent = backlog.saturating_mul(100).checked_div(info.number("maxmemory"))?;
+    (percent >= LARGE_BACKLOG_PERCENT).then(|| {
+        let what =
+            format!("has a repl-backlog-size of {percent}% of maxmemory, which keys cannot use");
+        Finding::warning(what, "lower repl-backlog-size, or raise maxmemory")
+    })
 }
 
 /// The findings of [`examine`], preceded by an error if a primary in use lacks a write quorum.

@@ -78,6 +78,34 @@ fn silent_replica_is_not_said_to_lack_the_keys() {
 }
 
 #[test]
+fn takeover_is_advised_only_without_a_majority_of_the_primaries() {
+    const D: &str = "dddddddddddddddddddddddddddddddddddddddd";
+    for (silent, remedy) in [(1, "`failover --force`"), (2, "`failover --takeover`")] {
+        let mut cluster = all_see("0-5000", "5001-10000", "10001-16383");
+        let mut replica = topology(&[[(D, ""), (A, "0-5000"), (B, "5001-10000")]]).nodes.remove(0);
+        (replica.me.is_replica, replica.me.primary) = (true, Some(cluster.nodes[0].me.id));
+        cluster.nodes.push(replica);
+        let silence = |it: Node| Silent { seen: it.me, why: String::new(), refused: false };
+        cluster.silent = cluster.nodes.drain(..silent).map(silence).collect();
+        let advice = examine(&cluster).remove(0).remedy;
+        assert!(advice.contains(remedy), "{advice}");
+    }
+}
+
+/// Only a primary announces its slots, so a new node cannot learn those of a silent one.
+#[test]
+fn gossip_is_not_said_to_spread_the_slots_of_a_silent_primary() {
+    let (a, b, c) = ((A, "0-5000"), (B, "5001-10000"), (C, "10001-16383"));
+    for is_silent in [false, true] {
+        let mut cluster = topology(&[[a, b, c], [b, a, c], [c, (A, ""), b]]);
+        let silence = |it: Node| Silent { seen: it.me, why: String::new(), refused: false };
+        cluster.silent = cluster.nodes.drain(..usize::from(is_silent)).map(silence).collect();
+        let found = examine(&cluster).into_iter().find(|it| it.what.contains("other owners"));
+        assert_eq!(found.expect("a finding").remedy.contains("gossip"), !is_silent);
+    }
+}
+
+#[test]
 fn meet_is_advised_if_most_nodes_may_have_new_addresses() {
     let advice = |answering: usize, received: u64| {
         let mut cluster = all_see("0-5000", "5001-10000", "10001-16383");
@@ -183,6 +211,9 @@ fn each_info_field_that_shows_a_problem_gives_one_finding() {
         (1, "maxmemory:10 used_memory:11 maxmemory_policy:noeviction", "error: h:98 refuses"),
         (1, "maxmemory:10 used_memory:9 maxmemory_policy:volatile-lru", "warning: h:98 uses 90%"),
         (1, "maxmemory:10 used_memory:11 maxmemory_policy:allkeys-lru db0:keys=1", ""),
+        (0, "maxmemory:100 repl_backlog_size:49", ""),
+        (0, "maxmemory:100 repl_backlog_size:50", "warning: h:97 has a repl-backlog-size of 50%"),
+        (0, "maxmemory:0 repl_backlog_size:50", ""),
         (1, "refusal_reasons:busy", "error: h:98 refuses commands (BUSY)"),
         (1, "refusal_reasons:few-replicas", "error: h:98 refuses writes (NOREPLICAS)"),
         (1, "refusal_reasons:loading loading:1", "error: h:98 is loading"),

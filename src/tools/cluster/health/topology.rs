@@ -6,12 +6,14 @@ use super::{Finding, list, refusals};
 use crate::base::{NodeId, Slot, SlotSet};
 use crate::tools::client::{Direction, Health, Member, Silent, Topology, ranges};
 use crate::tools::cluster::few_shards::{self, SINGLE_SHARD};
-use crate::tools::cluster::promotion;
 use crate::tools::cluster::status::{Named, Statuses};
+use crate::tools::cluster::{failover, promotion};
 
 const ABSENT_REMEDY: &str = "start it, or use `replace-node` or `del-node`";
 const PROMOTE_REMEDY: &str =
     "start it, or promote its replica with `failover --force` or `replace-node`";
+const TAKEOVER_REMEDY: &str = "too few primaries answer for an election: start it, or make sure \
+    that it is stopped and promote its replica with `failover --takeover`";
 const REPLACE_REMEDY: &str = "start it, or an empty node with its name, which the autopilot adds";
 const REPLICAS_REMEDY: &str =
     "start the missing nodes, or raise autopilot-replicas: the autopilot adds the replicas";
@@ -48,6 +50,8 @@ fn uncovered(topology: &Topology, found: &mut Vec<Finding>) {
 }
 
 fn silent(topology: &Topology, statuses: &Statuses, found: &mut Vec<Finding>) {
+    let can_elect = failover::check_majority(topology).is_ok()
+        || shard_failover_obstacle(topology, statuses).is_none();
     for silent in &topology.silent {
         let seen = &silent.seen;
         let owns = match seen.slots.len() {
@@ -72,7 +76,8 @@ fn silent(topology: &Topology, statuses: &Statuses, found: &mut Vec<Finding>) {
             _ if silent.refused => "all nodes must know the same user and password: --user, -a",
             _ if seen.slots.is_empty() => ABSENT_REMEDY,
             _ if no_quorum.is_some() => promotion::NO_QUORUM_REMEDY,
-            Some(_) => PROMOTE_REMEDY,
+            Some(_) if can_elect => PROMOTE_REMEDY,
+            Some(_) => TAKEOVER_REMEDY,
             None if topology.silent.iter().any(|it| it.seen.primary == Some(seen.id)) => {
                 "start it with its data, or its replicas that do not answer. Only if their data is \
                  lost too, use `fix --give-up-lost`"
@@ -211,10 +216,13 @@ fn disagreement(topology: &Topology, found: &mut Vec<Finding>) {
         if !other.is_empty() {
             let slots = ranges::show_short(&other);
             let what = format!("{} sees other owners of the slots {slots}", node.me.address);
-            found.push(Finding::blocker(
-                what,
-                "gossip resolves this within seconds; otherwise run `fix`",
-            ));
+            let unexplained =
+                topology.silent.iter().fold(other, |rest, it| rest.without(&it.seen.slots));
+            let remedy = match unexplained.is_empty() {
+                true => "their primary does not answer: see the error about it",
+                false => "gossip resolves this within seconds; otherwise run `fix`",
+            };
+            found.push(Finding::blocker(what, remedy));
         }
     }
 }
