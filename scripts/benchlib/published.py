@@ -65,16 +65,15 @@ MIN_ROUNDS = 5
 
 
 def origins(records: dict[str, Any]) -> str:
-    """The commit and machine of the figures or, if there are several, each with its sections."""
+    """The commit and machine of most sections, and then those of the others, with their titles."""
     titles: dict[str, list[str]] = {}
     for section in SECTIONS:
         if section.name in records:
             origin = records[section.name]["origin"]
             source = f"commit {origin['commit']} on {origin['machine']}"
             titles.setdefault(source, []).append(section.title)
-    if len(titles) == 1:
-        return next(iter(titles))
-    return ", and from ".join(f"{source} ({'; '.join(its)})" for source, its in titles.items())
+    usual, *others = sorted(titles, key=lambda source: -len(titles[source]))
+    return ", and from ".join([usual, *(f"{it} (only {'; '.join(titles[it])})" for it in others)])
 
 
 def trial_warning(records: dict[str, Any]) -> list[str]:

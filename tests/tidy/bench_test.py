@@ -182,7 +182,7 @@ class Page(unittest.TestCase):
         records = self.results.load()
         self.assertEqual(published.origins(records), "commit abc on m")
         records["cpu"] = {"origin": ORIGIN | {"commit": "def", "machine": "n"}}
-        self.assertRegex(published.origins(records), r"^commit def .* n \(CPU time .* abc .* m \(Bytes per key\)$")
+        self.assertRegex(published.origins(records), r"^commit def on n, .* abc on m \(only Bytes per key\)$")
 
     def test_corrupt_results_are_reported(self):
         (self.directory / "cpu.section.json").write_text("[]")
