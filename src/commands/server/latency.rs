@@ -271,10 +271,9 @@ fn latency_histogram(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> 
         }
     }
     let stats = &cx.server.stats;
-    let own = || latency_rows(stats, table.all());
     let rows = match cx.client.flags.contains(ClientFlags::GATEWAY) {
-        true => stats.shard.read(|it| &it.latencies, own),
-        false => own(),
+        true => stats.shard.read(|it| &it.latencies, || latency_rows(stats, table.all())),
+        false => latency_rows(stats, named.iter().copied()),
     };
     let counted = named.iter().filter_map(|command| rows.get_key_value(command.spec.name));
     let counted: Vec<_> = counted.collect();
@@ -287,10 +286,13 @@ fn latency_histogram(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> 
 }
 
 /// The histograms of those of the `commands` that have a latency.
-pub(super) fn latency_rows(stats: &Stats, commands: &[Registered]) -> Rows {
+pub(super) fn latency_rows<'a>(
+    stats: &Stats,
+    commands: impl IntoIterator<Item = &'a Registered>,
+) -> Rows {
     let is_timed =
         |it: &&Registered| stats.workers().iter().any(|worker| worker.has_latencies(it.index));
-    let rows = commands.iter().filter(is_timed).filter_map(|command| {
+    let rows = commands.into_iter().filter(is_timed).filter_map(|command| {
         let counts = counts_of(stats, command.index);
         let is_used = counts.iter().any(|&count| count > 0);
         is_used.then(|| (command.spec.name.to_owned(), counts.to_vec()))
