@@ -53,7 +53,7 @@ pub(super) fn examine_shared(statuses: &Statuses) -> impl Iterator<Item = Findin
         (
             "shared_invalid",
             "a node cannot apply shared settings or users",
-            "run the same release on all nodes, or change them on the gateway",
+            "run the same release on all nodes, or change or UNSET them on the gateway",
         ),
     ];
     checks.into_iter().filter_map(|(field, what, remedy)| {

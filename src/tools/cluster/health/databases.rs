@@ -58,7 +58,7 @@ fn unserved_keys((member, status): &Subject<'_>) -> Option<Finding> {
     let what = format!(
         "{} has keys that clients cannot reach, in databases that it does not serve: {}",
         member.name(),
-        list(stored.keys())
+        list(stored.keys().map(|it| format!("db{it}")))
     );
     Some(Finding::error(what, databases::remedy(highest)))
 }

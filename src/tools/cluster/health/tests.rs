@@ -387,7 +387,8 @@ fn keys_in_a_database_that_their_primary_does_not_serve_are_an_error() {
             statuses[1].settings =
                 named(&[("cluster-databases", "2"), ("cluster-single-shard", single_shard)]);
         });
-        found.iter().any(|it| it.starts_with("error: h:98 has keys that clients cannot reach"))
+        let error = "error: h:98 has keys that clients cannot reach";
+        found.iter().any(|it| it.starts_with(error) && it.contains(&format!(": db{database}")))
     };
     assert!(with_keys_in(2, "no"));
     assert!(!with_keys_in(1, "no") && !with_keys_in(2, "yes"));
