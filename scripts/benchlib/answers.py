@@ -10,7 +10,7 @@ import statistics
 from collections.abc import Callable
 from typing import Any
 
-from . import capacity, cpu, deployment, outages, tables, traces
+from . import capacity, compressed_traces, cpu, deployment, outages, tables, traces
 from .compression import COMPRESSED
 from .deployment import CLUSTER, GATEWAY
 from .run import OURS, Rounds, Section
@@ -81,14 +81,20 @@ def crash_errors(data: Any) -> Rounds:
     return beside_valkey(data["rows"][f"crash: {outages.ERRORS}"])
 
 
-def answer_misses(data: Any) -> list[str]:
-    ratio = traces.relative(data, traces.ADAPTIVE)
+def misses(data: Any, name: str) -> str:
+    """How a cache's misses compare with those of Valkey, in words."""
+    ratio = traces.relative(data, name)
+    return f"{100 * abs(1 - ratio):.0f} % {'fewer' if ratio < 1 else 'more'} misses"
+
+
+def answer_misses(data: Any, compressible: Any) -> list[str]:
     count = len({it["trace"] for it in data})
     return [
         *tables.paragraph(f"""
-            In the same memory, redpoll's eviction policy has **{100 * abs(1 - ratio):.0f} %
-            {"fewer" if ratio < 1 else "more"} misses** than {traces.reference(data)}, as the
-            geometric mean over {count} recorded traces. The gain depends on the workload:"""),
+            In the same memory, redpoll's eviction policy has **{misses(data, traces.ADAPTIVE)}**
+            than {traces.reference(data)}, as the geometric mean over {count} recorded traces. With
+            JSON values and [compression](operating/compression.md), it has
+            **{misses(compressible, COMPRESSED)}**. The gain depends on the workload:"""),
         "![Misses on each trace](benchmarks-traces.svg)",
         "",
     ]
@@ -159,7 +165,7 @@ def answer_failure(data: Any) -> list[str]:
 
 
 QUESTIONS = [
-    Question("How many misses?", [traces.SECTION], answer_misses),
+    Question("How many misses?", [traces.SECTION, compressed_traces.SECTION], answer_misses),
     Question("How much memory?", [capacity.SECTION], answer_memory),
     Question("How much CPU?", [deployment.SECTION, cpu.SECTION], answer_cpu),
     Question("What does one address cost?", [deployment.SECTION], answer_gateway),
@@ -206,6 +212,10 @@ def readme_table(records: dict[str, Any]) -> list[str]:
     rows = {
         "misses on recorded traces (Valkey's LRU is 100)": [
             f"{100 * traces.relative(results['traces'], traces.ADAPTIVE):.0f}",
+            "100",
+        ],
+        "the same with JSON values and compression turned on": [
+            f"{100 * traces.relative(results['compressed-traces'], COMPRESSED):.0f}",
             "100",
         ],
         f"values per gigabyte (JSON strings of {results['capacity']['value_bytes']:.0f} bytes)": [plain, valkey],
