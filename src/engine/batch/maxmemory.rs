@@ -150,7 +150,7 @@ impl Batch<'_> {
     }
 
     /// The whole size of the requests that may allocate. A script may store its arguments.
-    #[inline]
+    #[inline(always)]
     fn request_bytes(&self) -> u64 {
         let grows = Flags::DENY_OOM.union(Flags::MAY_REPLICATE);
         let growing = self.steps.iter().filter(|step| step.flags.intersects(grows));
