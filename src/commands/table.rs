@@ -69,6 +69,8 @@ pub struct Registered {
     pub has_keys: bool,
     /// Whether a replica's gateway may serve it under a read lease.
     pub is_local_read: bool,
+    /// Whether its reply shows the order in which a node stores a key's elements.
+    pub lists_elements: bool,
     /// The argument index of the first field or member that the command usually looks up, or else
     /// of the key. Used for prefetching. It is only a hint, since options may precede the element.
     pub element: Option<usize>,
@@ -283,6 +285,7 @@ impl Registered {
             key_range: key_range(command),
             has_keys: !spec.keys.is_empty() || command.find_keys.is_some(),
             is_local_read: super::gateway::local_reads::is_eligible(spec),
+            lists_elements: super::gateway::local_reads::lists_elements(spec),
             element: usual_element(spec),
             count: count_argument(spec),
             subcommands: Vec::new(),

@@ -34,8 +34,15 @@ pub fn is_eligible(spec: &CommandSpec) -> bool {
         && spec.subcommand().is_none()
         // Its purpose is its effect on the primary's eviction, which a sample of names may miss.
         && spec.name != "touch"
-        // Programs pair these two replies, and each node has its own order of a hash's fields.
-        && !matches!(spec.name, "hkeys" | "hvals")
+        // Each node has its own order of a set's members or a hash's fields. A program that pairs
+        // HKEYS with HVALS, or shows a set page by page, needs one order.
+        && (!lists_elements(spec) || spec.name == "hgetall")
+}
+
+/// Whether a command's reply has the elements of its keys in their stored order.
+#[must_use]
+pub fn lists_elements(spec: &CommandSpec) -> bool {
+    spec.tips.contains(&"nondeterministic_output_order")
 }
 
 /// Whether this replica serves a request of a gateway's session from its own data.
@@ -51,9 +58,16 @@ pub fn admit(cx: &mut Ctx<'_>, command: &Registered, keys: &[Key<'_>]) -> bool {
     }
     let Some(limits) = cx.effects.read_limits else { return false };
     let horizon = limits.horizon.max(cx.now);
-    keys.iter().all(|key| {
+    let is_settled = |key: &Key<'_>| {
         written.of(key.slot.index()) <= limits.settled && !cx.db.expires_by(key, horizon)
-    })
+    };
+    keys.iter().all(is_settled) && (!command.lists_elements || has_insertion_order(cx, keys))
+}
+
+/// Whether the keys are small hashes without expiring fields. Those keep their order in a full sync.
+#[inline(never)]
+fn has_insertion_order(cx: &Ctx<'_>, keys: &[Key<'_>]) -> bool {
+    keys.iter().filter_map(|key| cx.db.peek(key)).all(|entry| entry.encoding() == "listpack")
 }
 
 fn may_read_locally(cx: &Ctx<'_>) -> bool {

@@ -92,6 +92,28 @@ fn reads_that_depend_on_the_primary_are_forwarded() {
 }
 
 #[test]
+fn every_gateway_lists_the_elements_of_a_key_in_one_order() {
+    let nodes = shard();
+    let [mut primary, mut replica] = [0, 1].map(|at| client(&nodes[at]));
+    let names: Vec<_> = (0..2000).map(|it| format!("name:{it}")).collect();
+    let names = names.join(" ");
+    primary.check(&format!("SADD set {names} => 2000\nHSET hash {names} => 1000"));
+    primary.check("HSET small b 1 a 2 => 2\nHSET timed a 1 b 2 => 2\nSADD numbers 2 1 => 2");
+    primary.check("HEXPIRE timed 9000 FIELDS 1 b => 1");
+    let reads = ["SMEMBERS set", "HGETALL hash", "SINTER set", "SMEMBERS numbers", "HGETALL timed"];
+    eventually("a lease lasts from before these reads until after them", || {
+        let had_lease = is_local(&nodes[1], &mut replica, "SCARD set", "2000")
+            && is_local(&nodes[1], &mut replica, "HLEN hash", "1000");
+        let before = local_reads(&nodes[1]);
+        for read in reads {
+            assert!(replica.run(read) == primary.run(read), "{read}");
+        }
+        assert_eq!(local_reads(&nodes[1]), before);
+        had_lease && is_local(&nodes[1], &mut replica, "HGETALL small", r#"["b", "1", "a", "2"]"#)
+    });
+}
+
+#[test]
 fn replica_of_a_primary_without_slots_forwards_its_reads() {
     let nodes = shard();
     let directives = [SINGLE, LOCAL_READS].concat();
