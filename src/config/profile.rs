@@ -67,11 +67,12 @@ impl Settings {
     }
 
     /// Whether several shards have the durability guarantee, or would after a single shard has
-    /// grown. A cache on one shard needs `min-replicas-to-ack` only for its failover.
+    /// grown. A cache needs `min-replicas-to-ack` only for the failover of one shard, and gets it
+    /// as soon as it begins to shrink to one.
     #[must_use]
     pub fn is_durable_when_sharded(&self) -> bool {
-        let is_single_shard_cache = self.cluster_single_shard && self.profile != Profile::None;
-        self.min_replicas_to_ack > 0 && !is_single_shard_cache
+        let wants_one_shard = self.cluster_single_shard || self.autopilot_shards == 1;
+        self.min_replicas_to_ack > 0 && !(wants_one_shard && self.profile != Profile::None)
     }
 
     /// The defaults that differ from the declared ones, as names and values.

@@ -129,6 +129,10 @@ fn cache_grows_from_one_shard_and_returns_without_losing_a_write() {
         // The tool is too quick for the kill only if this thread has stalled for seconds.
         let is_finished = || has_setting(&fleet.nodes[0], "cluster-single-shard", "yes");
         assert!(text.contains("resize to one shard is not finished") || is_finished(), "{text}");
+        eventually("the guarantee is on", || {
+            fleet.running().all(|node| has_setting(node, "min-replicas-to-ack", "1"))
+        });
+        fleet.client().check("SET old v => +OK\nRENAME old new => +OK\nGETDEL new => v");
         let text = resized(&fleet, "--shards 1");
         assert!(text.contains("[OK] 1 shard with 2 replicas"), "{text}");
         assert!(text.contains("does not need node-3:"), "{text}");

@@ -21,6 +21,20 @@ fn durability_guarantee_keeps_rename_in_one_slot() {
     assert!(reply.is_error_of("CROSSSLOT") && !reply.to_string().contains("stepwise"), "{reply}");
 }
 
+/// The nodes have the settings of a cache that is shrinking to one shard.
+#[test]
+fn rename_keeps_its_value_if_no_replica_acknowledges_its_taking() {
+    let shrinking = "--profile cache --maxmemory 100mb --autopilot-shards 1 \
+        --gateway-outage-timeout 0 --shutdown-on-sigterm default";
+    let nodes = gateway::shards(2, &shrinking.split(' ').collect::<Vec<_>>()).nodes;
+    let mut client = client(&nodes[0]);
+    client.check("SET a session => +OK");
+    nodes[1].client().check("EXISTS a => 1\nCONFIG SET min-replicas-ack-timeout 50 => +OK");
+    [3, 5].into_iter().for_each(|replica| nodes[replica].pause());
+    client.check("RENAME a b => +OK\nGET b => session");
+    [3, 5].into_iter().for_each(|replica| nodes[replica].resume());
+}
+
 #[test]
 fn only_a_key_that_may_be_evicted_leaves_its_slot() {
     let nodes = cache(&[]);

@@ -7,7 +7,7 @@ use crate::base::Millis;
 use crate::cluster::ClusterView;
 use crate::commands::admission::confirmation::{self, ReplyKind};
 use crate::commands::admission::{self, AdmissionRequest, Refusal};
-use crate::commands::gateway::{fence, local_reads};
+use crate::commands::gateway::{fence, local_reads, rename};
 use crate::commands::{Ctx, Observers, Registered, Retry, parse_database, reply_limit};
 use crate::engine::clock::Clock;
 use crate::engine::eviction::Allowance;
@@ -224,7 +224,10 @@ fn reason_to_defer(cx: &mut Ctx<'_>, step: &Step<'_>, changes: u64) -> Option<Re
     if is_linearizable && is_confirmed {
         Some(Reason::LinearizableRead)
     } else if is_changed {
-        Some(Reason::Changed)
+        // The reply of a RENAME's step has the only copy of a value, so no error may replace it.
+        step.command
+            .is_none_or(|it| it.spec.name != rename::TAKE.spec.name)
+            .then_some(Reason::Changed)
     } else if is_redirected {
         is_confirmed.then_some(Reason::Redirect)
     } else {
