@@ -101,6 +101,8 @@ def method(records: dict[str, Any], appendix: str) -> list[str]:
 
 
 def page_text(records: dict[str, Any], appendix: str) -> str:
+    shown = {it.name for question in answers.QUESTIONS for it in question.sections}
+    records = {name: it for name, it in records.items() if name in shown} or records
     lines = ["# Benchmarks", "", *trial_warning(records), *answers.page_lines(records, appendix)]
     return "\n".join([*lines, "## How it was measured", "", *method(records, appendix)])
 
@@ -114,6 +116,7 @@ def appendix_text(records: dict[str, Any], page: str) -> str:
         peer. All servers have their default settings without persistence, unless a section states
         otherwise. GET latency is measured at {probe.RATE:,} requests a second, from the moment at
         which a request was due. Memory is measured once, and an MB is 2^20 bytes.""")
+    lines += tables.paragraph(f"The figures are from {origins(records)}.")
     lines += tables.paragraph("""
         Two simulations are described with their subjects:
         [hit ratios of the eviction policies](decisions/0006-eviction.md#hit-ratios) and
