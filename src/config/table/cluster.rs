@@ -43,8 +43,8 @@ macro_rules! cluster {
             /// refuses to migrate slots until it serves that one.
             cluster_databases: u32 = 1, Int(1..=INT_MAX), AtRuntime + NEWER;
 
-            /// Declare that one shard owns all slots, and always will. Commands, transactions and
-            /// scripts may then use any keys and all `databases`, and no slot can migrate.
+            /// Declare that one shard owns all slots. Commands, transactions and scripts may then
+            /// use any keys and all `databases`, and no slot can migrate.
             ///
             /// Set it on every node. It cannot be turned on while a second shard has slots or a
             /// slot migrates, or off while a database beyond `cluster-databases` has keys.
