@@ -174,3 +174,69 @@ fn script_with_braces_is_atomic_unless_it_leaves_its_slot() {
     check_eval(&mut client, until_none, "1 {a}set {a}1", "null");
     client.check("DBSIZE => (integer) 0");
 }
+
+#[test]
+fn script_or_function_that_catches_a_refused_deletion_fails() {
+    let nodes = cache(&[]);
+    let mut client = client(&nodes[0]);
+    client.check("SET b 1 => +OK\nSADD a b => 1");
+    for body in [
+        "local _ = redis.pcall('DEL', 'b')",
+        "local try = redis.pcall try('UN' .. 'LINK', 'b') try('GET', 'c')",
+        "local ok = pcall(redis.call, 'DEL', 'b') return ok and 1 or 0",
+        "for _, name in ipairs(redis.pcall('KEYS', '*')) do redis.call('DEL', name) end",
+        "local page = redis.call('SSCAN', 'a', 0) redis.pcall('DEL', page[2][1]) return page",
+        "redis.pcall('DEL', 'b') return #redis.call('SSCAN', 'a', 0)",
+        "redis.pcall('DEL', 'c') return redis.call('SSCAN', 'a', 0)",
+        "redis.pcall('DEL', 'b') return redis.call('SSCAN', '{a}empty', 0)",
+        "redis.pcall('DEL', 'b') return redis.call('SSCAN', 'a', 0, 'MATCH', 'none')",
+        "redis.pcall('INCR', 'b') redis.pcall('DEL', 'b') return redis.call('SSCAN', 'a', 0)",
+        "if redis.pcall('EXISTS', 'b') == 1 then redis.call('DEL', 'b') end",
+    ] {
+        // The first call keeps the script from running in steps.
+        let body = format!("redis.call('TYPE', 'a') {body}");
+        let library =
+            format!("#!lua name=flush\nredis.register_function('f', function() {body} end)");
+        assert!(!client.call(&["FUNCTION", "LOAD", "REPLACE", &library]).is_error());
+        for request in [["FCALL", "f", "1", "a"], ["EVAL", &body, "1", "a"]] {
+            let reply = client.call(&request);
+            let is_refused = reply.is_error_of("CROSSSLOT") || reply.is_error_of("ERR The gateway");
+            assert!(is_refused, "{} {body}: {reply}", request[0]);
+        }
+    }
+}
+
+/// The script has the shape of Symfony's.
+#[test]
+fn script_may_return_the_names_that_it_could_not_delete() {
+    let nodes = cache(&[]);
+    let mut client = client(&nodes[0]);
+    client.check("MSET b 1 {a}1 1 => +OK\nSADD a b {a}1 => 2");
+    let script = "
+        for _, name in ipairs(redis.call('SMEMBERS', KEYS[1])) do
+            if pcall(redis.call, 'DEL', name) then redis.call('SREM', KEYS[1], name) end
+        end
+        redis.call('SUNIONSTORE', '{a}rest', KEYS[1])
+        redis.call('DEL', KEYS[1])
+        return redis.call('SSCAN', '{a}rest', '0', 'COUNT', 5000)";
+    check_eval(&mut client, script, "1 a", r#"["0", ["b"]]"#);
+    client.check("EXISTS {a}1 => (integer) 0\nHELLO 3 => proto\nSADD a b => 1");
+    check_eval(&mut client, script, "1 a", r#"["0", ["b"]]"#);
+
+    let prefixed = script.replace("'DEL', name", "'DEL', ARGV[1] .. name");
+    for (length, is_error) in [(1024, false), (1025, true)] {
+        client.check("SADD a b => 1");
+        let reply = client.call(&["EVAL", &prefixed, "1", "a", &"p".repeat(length)]);
+        assert_eq!(reply.is_error(), is_error, "a prefix of {length} bytes: {reply}");
+    }
+
+    // The node sends a long page, or a long name, in several pieces.
+    for (count, length) in [(4_000, 20), (20_000, 20), (2, 100_000)] {
+        let names: Vec<_> =
+            (0..count).map(|it| format!("{{b}}{}{it}", "x".repeat(length))).collect();
+        let words = ["SADD", "a"].into_iter().chain(names.iter().map(String::as_str));
+        assert!(!client.call(&words.collect::<Vec<_>>()).is_error());
+        let reply = client.call(&["EVAL", script, "1", "a"]);
+        assert!(!reply.is_error(), "{count} names: {reply}");
+    }
+}

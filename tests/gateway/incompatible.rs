@@ -22,7 +22,9 @@ const SETTINGS: &[&str] = &[
 
 const LIBRARY: &str = "#!lua name=library
     redis.register_function('peek', function(keys, args) return redis.call('GET', args[1]) end)
-    redis.register_function('drop', function(keys, args) redis.pcall('DEL', args[1]) end)";
+    local function try(keys, args) redis.pcall('GET', args[1]) end
+    redis.register_function{function_name = 'try', callback = try, flags = {'no-writes'}}
+    redis.register_function('drop', function(keys, args) local _ = redis.pcall(unpack(args)) end)";
 
 /// The requests of one connection, and the one entry that they cause: its command, call, reason and
 /// keys. `;` separates requests, and `~` stands for a space within an argument.
@@ -57,11 +59,20 @@ const CASES: &[(&str, &str)] = &[
     ("EVAL redis.pcall('GET','b') 1 a", ""),
     ("EVAL redis.call('GET','a')redis.pcall('DEL','b') 1 a", "eval del undeclared-key a b"),
     ("EVAL redis.call('GET','a')pcall(redis.call,'del','b') 1 a", "eval del undeclared-key a b"),
-    ("EVAL redis.call('GET','a')local~ok=pcall(redis.call,'DEL','b') 1 a", ""),
-    ("FCALL drop 1 a b", "fcall del undeclared-key a b"),
+    ("EVAL local~try=redis.pcall~try('DEL','b')try('GET','c') 1 a", "eval del undeclared-key a b"),
+    ("FCALL drop 1 a DEL b", "fcall del undeclared-key a b"),
+    ("FCALL drop 1 a GETDEL b", "fcall getdel undeclared-key a b"),
+    ("FCALL drop 1 a KEYS *", "fcall keys all-shards a"),
+    ("FCALL drop 1 a GET b", "fcall get undeclared-key a b"),
+    ("FCALL try 1 a b", ""),
+    ("SADD {a}s b;EVAL pcall(redis.call,'DEL','b')return~redis.call('SSCAN','{a}s',0) 1 a", ""),
+    (
+        "EVAL if~redis.pcall('GET','b')then~redis.call('INCR','a')end 1 a",
+        "eval get undeclared-key a b",
+    ),
     ("EVAL pcall(redis.call,'GET','b') 1 a", ""),
     ("EVAL xpcall(function()~redis.call('GET','b')~end,type) 1 a", ""),
-    ("EVAL redis.pcall('SORT',KEYS[1],'BY','w*') 1 a", ""),
+    ("EVAL redis.pcall('SORT_RO',KEYS[1],'BY','w*') 1 a", ""),
     ("EVAL redis.pcall('GET','b')error('other') 1 a", ""),
     ("EVAL redis.pcall('GET','b')redis.call('GET','c') 1 a", "eval get undeclared-key a c"),
     // Deleting scripts.

@@ -5,13 +5,16 @@
 use crate::base::Slot;
 use crate::commands::admission::each_routed_key;
 use crate::commands::scripting::cache::{digest, parse_sha};
+use crate::commands::scripting::stepwise::cleanup_by;
 use crate::commands::{Args, CallContext, Ctx, Registered};
 use crate::keyspace::Key;
 use crate::resp::RawRequest;
-use crate::script::hex_digest;
+use crate::script::{Cleanup, hex_digest};
 use crate::spec::{CmdError, CmdResult, Flags, Route};
 use crate::state::ClientFlags;
-use crate::state::metrics::incompatible::{CallConflict, CallOutcome, Conflict, KeySpan, Reason};
+use crate::state::metrics::incompatible::{
+    CallConflict, CallOutcome, Conflict, KeySpan, Missed, MissedCalls, Reason,
+};
 
 /// The summary of a request's keys or shard channels.
 #[must_use]
@@ -77,6 +80,14 @@ pub(super) fn broken_by_call(
     (!is_declared).then_some((Reason::UndeclaredKey, super::UNDECLARED_KEY))
 }
 
+fn missed_by(command: &Registered, request: RawRequest<'_>) -> Missed {
+    match cleanup_by(command) {
+        Some(Cleanup::Deletion) => Missed::Deletions(request.arg(1).into()),
+        None if !command.flags.contains(Flags::WRITE) => Missed::Reads,
+        _ => Missed::Other,
+    }
+}
+
 impl Ctx<'_> {
     /// Whether the requests come from a gateway's client. Those of a node's own port are not
     /// recorded, because a cluster client expects the rules.
@@ -99,9 +110,23 @@ impl Ctx<'_> {
     ) -> CmdResult<()> {
         let refusal = self.is_sharded().then_some(error);
         if self.serves_gateway() {
-            self.note_conflict(conflict_of(reason, command, request), refusal.as_ref());
+            let conflict = conflict_of(reason, command, request);
+            if self.within == CallContext::Script {
+                self.note_missed(missed_by(command, request), &conflict, refusal.as_ref());
+            }
+            self.note_conflict(conflict, refusal.as_ref());
         }
         refusal.map_or(Ok(()), Err)
+    }
+
+    fn note_missed(&mut self, kind: Missed, conflict: &Conflict, refusal: Option<&CmdError>) {
+        match &mut self.client.missed_calls {
+            Some(missed) => missed.add(kind),
+            none => {
+                let (conflict, refusal) = (conflict.clone(), refusal.cloned());
+                *none = Some(Box::new(MissedCalls { conflict, refusal, kind, page: None }));
+            }
+        }
     }
 
     /// Records a conflict, or keeps it until the running script ends.

@@ -176,7 +176,7 @@ fn run_script(
         flags: known.flags,
         profile: &known.profile,
         only_reads,
-        ignores_failed_deletion: known.proof.ignores_failed_deletion(),
+        may_write: !only_reads && known.proof.names_write(),
         is_deleting: known.proof.only_deletes() && known.flags.contains(ScriptFlags::UNDECLARED),
     };
     let script = Script {

@@ -4,6 +4,7 @@ use super::eval::{FLAGS, READ, WRITTEN};
 use super::run::{Program, ScriptArgs, run};
 use crate::commands::{Args, Command, Ctx, Reply};
 use crate::script::Arguments;
+use crate::script::header::ScriptFlags;
 use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group, Plan};
 use crate::state::scripting::scripts::Form;
 
@@ -49,21 +50,14 @@ fn call(cx: &mut Ctx<'_>, args: &mut Args<'_>, only_reads: bool) -> CmdResult<Re
     debug_assert!(cx.lock.has_token(), "the token protects the interpreter");
     let functions = &cx.server.functions;
     let mut libraries = functions.lock(cx.settings.script_memory_max);
-    let (function, library) =
-        libraries.find(name).ok_or(CmdError::text("ERR Function not found"))?;
+    let function = libraries.find(name).ok_or(CmdError::text("ERR Function not found"))?;
     let flags = function.flags;
-    let ignores_failed_deletion = library.ignores_failed_deletion(cx.table);
     let profile = &functions.profile;
     let script_args = ScriptArgs::read(args, CmdError::text("ERR Bad number of keys provided"))?;
     let arguments = Arguments { keys: script_args.keys, args: script_args.args };
-    let program = Program {
-        form: Form::Function,
-        flags,
-        profile,
-        only_reads,
-        is_deleting: false,
-        ignores_failed_deletion,
-    };
+    let may_write = !flags.contains(ScriptFlags::NO_WRITES);
+    let program =
+        Program { form: Form::Function, flags, profile, only_reads, is_deleting: false, may_write };
     let result = run(cx, args, &program, &script_args, |host, out, on_error| {
         libraries.call(name, &arguments, host, out, on_error)
     });

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use super::class::may_be_optimistic;
+use super::sharding::note_page;
 use crate::base::{Millis, Slot, SlotSet};
 use crate::commands::admission::{limits, node_state, routing};
 use crate::commands::suspension::LateLockError;
@@ -469,6 +470,9 @@ impl Host for Run<'_, '_> {
         std::mem::swap(self.cx.out, reply);
         let result = self.run(&inner);
         std::mem::swap(self.cx.out, reply);
+        if self.cx.client.missed_calls.is_some() {
+            note_page(self.cx, &inner, reply);
+        }
         self.yield_if_due();
         result.inspect_err(|error| self.cx.count_error(error))
     }
@@ -481,7 +485,6 @@ impl Host for Run<'_, '_> {
     fn settle_waived_error(&mut self, is_caught: bool) {
         match &mut self.cx.client.call_conflict {
             Some(call) if !is_caught => call.outcome = CallOutcome::Uncaught,
-            Some(call) if call.is_deletion() => call.outcome = CallOutcome::CaughtDeletion,
             call => *call = None,
         }
     }

@@ -2,7 +2,7 @@
 
 use super::flags::apply;
 use super::host::{Run, TIMED_OUT};
-use super::sharding::{missed_deletion, record_script};
+use super::sharding::check_script_end;
 use crate::commands::admission::node_state;
 use crate::commands::{Args, CallContext, Ctx, Observers, Reply};
 use crate::replication::Journal;
@@ -25,8 +25,8 @@ pub(super) struct Program<'p> {
     pub only_reads: bool,
     /// It is a [deleting script](super::stepwise).
     pub is_deleting: bool,
-    /// It would report success after a DEL or UNLINK has failed.
-    pub ignores_failed_deletion: bool,
+    /// Neither its text, its flags nor its command show that it only reads.
+    pub may_write: bool,
 }
 
 /// The keys and arguments of a script call.
@@ -128,10 +128,7 @@ pub(super) fn run(
     cx.client.db = db;
     cx.client.selection = selection;
     if cx.serves_gateway() {
-        if let Some(refusal) = missed_deletion(cx, program).filter(|_| result.is_ok()) {
-            result = Err(ScriptError { text: refusal.wire().to_vec(), is_counted: true });
-        }
-        record_script(cx, args, program, result.as_ref().err());
+        check_script_end(cx, args, program, mark, &mut result);
     }
     if is_interrupted {
         cx.out.rewind(mark);

@@ -42,14 +42,8 @@ impl Encoder {
 
     /// Passes the output to `each`, piece by piece, and discards it.
     #[inline]
-    pub fn drain(&mut self, mut each: impl FnMut(&[u8])) {
-        let mut from = 0;
-        for (at, part) in &self.shared {
-            each(&self.buf[from..*at]);
-            each(part);
-            from = *at;
-        }
-        each(&self.buf[from..]);
+    pub fn drain(&mut self, each: impl FnMut(&[u8])) {
+        self.for_each_piece(each);
         self.clear();
     }
 }

@@ -407,14 +407,20 @@ impl Encoder {
             return self.buf;
         }
         let mut bytes = Vec::with_capacity(self.len());
+        self.for_each_piece(|piece| bytes.extend_from_slice(piece));
+        bytes
+    }
+
+    /// Passes the output to `each`, piece by piece.
+    #[inline]
+    pub fn for_each_piece(&self, mut each: impl FnMut(&[u8])) {
         let mut from = 0;
         for (at, part) in &self.shared {
-            bytes.extend_from_slice(&self.buf[from..*at]);
-            bytes.extend_from_slice(part);
+            each(&self.buf[from..*at]);
+            each(part);
             from = *at;
         }
-        bytes.extend_from_slice(&self.buf[from..]);
-        bytes
+        each(&self.buf[from..]);
     }
 
     #[inline]

@@ -70,12 +70,7 @@ impl Change<'_> {
         if functions.is_empty() {
             return Err(CmdError::text("ERR No functions registered"));
         }
-        let library = Library {
-            name: name.clone(),
-            code: Arc::from(code),
-            functions,
-            ignores_failed_deletion: Default::default(),
-        };
+        let library = Library { name: name.clone(), code: Arc::from(code), functions };
         self.staged.insert(name.clone(), library);
         Ok(name)
     }

@@ -9,7 +9,7 @@ mod register;
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 pub use change::{Change, Origin, Policy};
 pub use directory::Directory;
@@ -18,8 +18,7 @@ use smallvec::SmallVec;
 use super::header::ScriptFlags;
 use super::interpreter::{ScriptError, push_args, read_error, write_value};
 use super::lua::{BOTTOM_HAS_ROOM, Chunk, Lua};
-use super::proof::ignores_failed_deletion;
-use super::{CommandKeys, Host, Random, sandbox};
+use super::{Host, Random, sandbox};
 use crate::base::tokens;
 use crate::resp::{Encoder, RawRequest};
 use crate::spec::{CmdError, CmdResult};
@@ -40,18 +39,6 @@ pub struct Library {
     /// The source code, including the shebang line.
     pub code: Arc<[u8]>,
     pub functions: Vec<Function>,
-    ignores_failed_deletion: OnceLock<bool>,
-}
-
-impl Library {
-    /// Whether the library catches the error of a DEL or UNLINK anywhere, and discards the result.
-    #[must_use]
-    pub fn ignores_failed_deletion(&self, commands: &dyn CommandKeys) -> bool {
-        *self.ignores_failed_deletion.get_or_init(|| {
-            let body = read_name(&self.code).map_or(0, |(_, end)| end);
-            ignores_failed_deletion(&self.code[body..], commands)
-        })
-    }
 }
 
 /// The keys and arguments of a function call.
@@ -155,11 +142,11 @@ impl Libraries {
         self.libraries.values().map(|library| &**library)
     }
 
-    /// Looks up a function and its library by name, ignoring case.
+    /// Looks up a function by name, ignoring case.
     #[must_use]
-    pub fn find(&self, name: &[u8]) -> Option<(&Function, &Library)> {
+    pub fn find(&self, name: &[u8]) -> Option<&Function> {
         let (library, index) = self.functions.get(&folded(name)[..])?;
-        Some((&library.functions[*index], library))
+        Some(&library.functions[*index])
     }
 
     /// Deletes a library. Returns whether it existed.

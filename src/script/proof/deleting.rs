@@ -95,28 +95,6 @@ impl Deleting {
     }
 }
 
-/// Whether a script has a statement such as `redis.pcall('DEL', …)` or `pcall(redis.call, 'DEL',
-/// …)`. It cannot notice that such a deletion has failed.
-pub(in crate::script) fn ignores_failed_deletion(body: &[u8], commands: &dyn CommandKeys) -> bool {
-    use Token::{Name, Symbol};
-    let mut latest = [Token::End; 8];
-    let mut open_tables = 0_usize;
-    Lexer::new(body).any(|token| {
-        open_tables += usize::from(token == Symbol("{"));
-        open_tables = open_tables.saturating_sub(usize::from(token == Symbol("}")));
-        latest.rotate_left(1);
-        latest[7] = token;
-        let before = match latest[..7] {
-            [_, _, it, Name(_), Symbol("."), Name(b"pcall"), Symbol("(")]
-            | [it, Name(b"pcall"), Symbol("("), Name(_), Symbol("."), Name(_), Symbol(",")] => it,
-            _ => return false,
-        };
-        let Token::String(Some(name)) = token else { return false };
-        commands.cleanup_by(name) == Some(Cleanup::Deletion)
-            && precedes_statement(before, open_tables > 0)
-    })
-}
-
 /// Reads the start of an argument list. Returns its first argument if that is a literal, and the
 /// line of the parenthesis, which Lua takes for the line of the call.
 fn read_call<'a>(mut tokens: Lexer<'a>, lines: &mut Lines<'_>) -> Option<(&'a [u8], u32)> {

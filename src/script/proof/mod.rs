@@ -21,7 +21,6 @@ mod lexer;
 mod statements;
 mod value;
 
-pub(super) use self::deleting::ignores_failed_deletion;
 pub use self::deleting::{Cleanup, Deleting};
 use self::lexer::{Lexer, Token};
 use self::statements::Analysis;
@@ -52,6 +51,9 @@ pub trait CommandKeys {
     /// Whether a script can call a command of this name that may need the whole keyspace.
     fn needs_whole_keyspace(&self, name: &[u8]) -> bool;
 
+    /// Whether this is the name of a write command.
+    fn is_write(&self, name: &[u8]) -> bool;
+
     /// What the command of this name does, if a deleting script may call it.
     fn cleanup_by(&self, name: &[u8]) -> Option<Cleanup>;
 }
@@ -63,8 +65,8 @@ pub struct Proof {
     /// uses as command names.
     command_args: Option<Box<[usize]>>,
     names_whole_keyspace_command: bool,
+    names_write: bool,
     deleting: Option<Box<Deleting>>,
-    ignores_failed_deletion: bool,
 }
 
 impl Proof {
@@ -73,16 +75,22 @@ impl Proof {
     #[must_use]
     pub fn of(body: &[u8], commands: &dyn CommandKeys) -> Proof {
         if body.len() > SOURCE_BYTES_MAX {
-            return Proof { names_whole_keyspace_command: true, ..Proof::default() };
+            return Proof {
+                names_whole_keyspace_command: true,
+                names_write: true,
+                ..Proof::default()
+            };
         }
-        let names_whole_keyspace_command = Lexer::new(body).any(|token| match token {
-            Token::String(Some(text)) => commands.needs_whole_keyspace(text),
-            _ => false,
-        });
+        let (mut names_whole_keyspace_command, mut names_write) = (false, false);
+        for token in Lexer::new(body) {
+            if let Token::String(Some(text)) = token {
+                names_whole_keyspace_command |= commands.needs_whole_keyspace(text);
+                names_write |= commands.is_write(text);
+            }
+        }
         let command_args = Analysis::run(body, commands).map(Vec::into_boxed_slice);
         let deleting = Deleting::of(body, commands).map(Box::new);
-        let ignores_failed_deletion = ignores_failed_deletion(body, commands);
-        Proof { command_args, names_whole_keyspace_command, deleting, ignores_failed_deletion }
+        Proof { command_args, names_whole_keyspace_command, names_write, deleting }
     }
 
     /// Whether the script uses only its declared keys when it is called with `args` as ARGV.
@@ -101,17 +109,17 @@ impl Proof {
         self.names_whole_keyspace_command
     }
 
+    /// Whether a string literal is the name of a write command.
+    #[must_use]
+    pub fn names_write(&self) -> bool {
+        self.names_write
+    }
+
     /// Whether the script calls commands, and each call visibly lists keys or removes data.
     #[inline]
     #[must_use]
     pub fn only_deletes(&self) -> bool {
         self.deleting.is_some()
-    }
-
-    /// Whether the script catches the error of a DEL or UNLINK, and discards the result.
-    #[must_use]
-    pub fn ignores_failed_deletion(&self) -> bool {
-        self.ignores_failed_deletion
     }
 
     /// The facts about a script that [only deletes](Proof::only_deletes).

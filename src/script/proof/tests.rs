@@ -24,6 +24,10 @@ impl CommandKeys for Commands {
         name == b"scan"
     }
 
+    fn is_write(&self, _: &[u8]) -> bool {
+        false
+    }
+
     fn cleanup_by(&self, _: &[u8]) -> Option<super::Cleanup> {
         None
     }

@@ -15,6 +15,10 @@ impl CommandKeys for AllKeys {
         false
     }
 
+    fn is_write(&self, _: &[u8]) -> bool {
+        false
+    }
+
     fn cleanup_by(&self, _: &[u8]) -> Option<crate::script::Cleanup> {
         None
     }

@@ -29,7 +29,7 @@ use crate::config::Caller;
 use crate::replication::{Announced, SyncRequest, WritePosition};
 use crate::resp::{OwnedRequest, Proto};
 use crate::state::memory::account::Pace;
-use crate::state::metrics::incompatible::CallConflict;
+use crate::state::metrics::incompatible::{CallConflict, MissedCalls};
 
 /// The state of a connection that only its own thread accesses.
 #[derive(Debug)]
@@ -80,6 +80,8 @@ pub struct Client {
     pub supplied_script: Option<Box<crate::script::Sha>>,
     /// The latest command of the running script that has broken a rule of several shards.
     pub call_conflict: Option<Box<CallConflict>>,
+    /// All such commands.
+    pub missed_calls: Option<Box<MissedCalls>>,
     /// The hint of this link's latest PEER NARROW.
     pub narrowing: Option<Box<Narrowing>>,
     /// A kill takes effect only later, because the gateway may hold the only copy of a value.
@@ -156,6 +158,7 @@ impl Client {
             trunk: None,
             supplied_script: None,
             call_conflict: None,
+            missed_calls: None,
             narrowing: None,
             defers_kill: false,
         }

@@ -185,14 +185,35 @@ pub enum CallOutcome {
     Served,
     /// A single shard has run the command, whose error would have ended the script.
     Uncaught,
-    /// Several shards would have refused a deletion, and the script would have caught that.
-    CaughtDeletion,
 }
 
-impl CallConflict {
-    #[must_use]
-    pub fn is_deletion(&self) -> bool {
-        matches!(self.conflict.command, "del" | "unlink")
+/// The commands of a running script that several shards refuse, whether or not it catches their
+/// errors.
+#[derive(Debug)]
+pub struct MissedCalls {
+    /// That of the first command.
+    pub conflict: Conflict,
+    /// `None` on a single shard, which has run the command.
+    pub refusal: Option<CmdError>,
+    pub kind: Missed,
+    /// The digest of the latest command's reply, if that begins to list the undeleted keys.
+    pub page: Option<u128>,
+}
+
+/// What the commands of [`MissedCalls`] would have done.
+#[derive(Debug)]
+pub enum Missed {
+    /// They only read the keys that they name.
+    Reads,
+    /// They only delete keys. This is the latest one.
+    Deletions(Box<[u8]>),
+    Other,
+}
+
+impl MissedCalls {
+    pub fn add(&mut self, kind: Missed) {
+        let is_alike = std::mem::discriminant(&self.kind) == std::mem::discriminant(&kind);
+        self.kind = if is_alike { kind } else { Missed::Other };
     }
 }
 

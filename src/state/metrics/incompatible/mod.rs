@@ -11,7 +11,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use parking_lot::Mutex;
 
 use self::conflict::excerpt;
-pub use self::conflict::{CallConflict, CallOutcome, Conflict, Excerpt, KeySpan, Reason};
+pub use self::conflict::{
+    CallConflict, CallOutcome, Conflict, Excerpt, KeySpan, Missed, MissedCalls, Reason,
+};
 use super::log_limit::LogLimit;
 use crate::base::{CachePadded, Millis};
 use crate::config::Settings;
