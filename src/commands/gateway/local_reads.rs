@@ -64,7 +64,7 @@ pub fn admit(cx: &mut Ctx<'_>, command: &Registered, keys: &[Key<'_>]) -> bool {
     keys.iter().all(is_settled) && (!command.lists_elements || has_insertion_order(cx, keys))
 }
 
-/// Whether the keys are small hashes without expiring fields. Those keep their order in a full sync.
+/// Whether the keys are small hashes without expiring fields, whose order a full sync keeps.
 #[inline(never)]
 fn has_insertion_order(cx: &Ctx<'_>, keys: &[Key<'_>]) -> bool {
     keys.iter().filter_map(|key| cx.db.peek(key)).all(|entry| entry.encoding() == "listpack")

@@ -156,8 +156,15 @@ pub fn compare_calls(pair: Option<Pair>, scripts: u64) {
             let mut args = vec![b"EVAL".to_vec(), relay, keys.len().to_string().into()];
             args.extend(keys);
             args.extend(step.args.iter().cloned());
-            let [theirs, ours] = [&mut reference, &mut subject]
-                .map(|client| client.call(&args))
+            let [mut theirs, ours] = [&mut reference, &mut subject].map(|it| it.call(&args));
+            // A script can no longer hide a write that sharding has refused. It must now fail with
+            // the error that the previous release has let it catch.
+            let may_have_hidden = pair.oracle == Oracle::Previous && pair.tag().is_some();
+            if may_have_hidden && ours.is_error() && !theirs.is_error() {
+                args[1] = RELAYS[0].into();
+                theirs = reference.call(&args);
+            }
+            let [theirs, ours] = [theirs, ours]
                 .map(|reply| if pair.tag().is_some() { without_remedies(reply) } else { reply })
                 .map(|reply| comparable(pair.oracle, &pair.known, &step, &reply));
             if !equal(rule(pair.oracle, &step, began.elapsed()), &theirs, &ours, || false) {
