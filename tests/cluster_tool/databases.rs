@@ -49,7 +49,8 @@ pub fn contents<'a>(nodes: impl IntoIterator<Item = &'a TestServer>) -> Contents
             let mut client = client_in(node, database);
             for key in client.run("KEYS *").items().iter().map(Value::text) {
                 let value = client.run(&format!("GET {key}"));
-                if Redirect::parse(&value).is_none() {
+                // A running import may have deleted the key since KEYS.
+                if !value.is_null() && Redirect::parse(&value).is_none() {
                     found.insert((database, key), value.text());
                 }
             }
