@@ -5,7 +5,20 @@ use crate::base::{Slot, glob};
 use crate::commands::{Args, Ctx, Reply};
 use crate::resp::Encoder;
 use crate::spec::{Arg, ArgKind, Arity, CmdError, CmdResult, CommandSpec, Flags, Plan};
+use crate::state::Server;
+use crate::types::table::Table;
 use crate::types::{Collection, Kind};
+
+pub const PROCESS_BITS: u32 = 12;
+// JavaScript and Lua must represent a cursor exactly.
+const _: () = assert!(PROCESS_BITS + Table::POSITION_BITS <= f64::MANTISSA_DIGITS);
+
+/// A short hash of this process's run ID, for a cursor. Each process hashes differently, so no other
+/// can continue from the cursor's position.
+#[must_use]
+pub fn process_of(server: &Server) -> u64 {
+    u64::from(Slot::of(&server.identity.run_id.to_text()).number()) % (1 << PROCESS_BITS)
+}
 
 const ARGS: [Arg; 4] = [
     Arg::key("key"),
@@ -45,12 +58,20 @@ pub fn collection<T: Collection>(
 ) -> CmdResult<Reply> {
     let key = args.key()?;
     let cursor = read_cursor(args.bytes()?)?;
+    let server = cx.server;
+    let process = || process_of(server) << Table::POSITION_BITS;
+    let mut position = cursor % (1 << Table::POSITION_BITS);
+    // A gateway hides a failover or a migration from its client, so the scan starts again. A client
+    // that alternates between replicas would then never finish.
+    if position > 0 && cx.serves_gateway() && cursor != process() | position {
+        position = 0;
+    }
     let mut page = Page::new(cx.out);
     let next = match cx.db.get::<T>(&key)? {
-        Some(collection) => walk(collection, cursor, &Options::read(args, extra)?, &mut page),
+        Some(collection) => walk(collection, position, &Options::read(args, extra)?, &mut page),
         None => 0,
     };
-    page.finish(next, cx.out);
+    page.finish(if next == 0 { 0 } else { process() | next }, cx.out);
     Ok(Reply::Written)
 }
 

@@ -210,3 +210,31 @@ fn scan_finds_every_key_while_slots_move_and_gateways_alternate() {
     assert!(moves.is_empty());
     assert_eq!(found, keys);
 }
+
+#[test]
+fn scan_of_a_collection_finds_every_element_across_a_failover() {
+    const COUNT: usize = 2000;
+    let nodes = gateway::shards(1, SINGLE).nodes;
+    let mut client = client(&nodes[2]);
+    let numbers: Vec<_> = (0..COUNT).map(|it| it.to_string()).collect();
+    let pairs = numbers.iter().map(|it| format!("{it} {it}")).collect::<Vec<_>>().join(" ");
+    client
+        .check(&format!("SADD s {pairs} => 2000\nHSET h {pairs} => 2000\nZADD z {pairs} => 2000"));
+    let mut scans =
+        ["SSCAN s", "HSCAN h", "ZSCAN z"].map(|it| (it, "0".to_owned(), BTreeSet::new()));
+    let mut next_page = |(scan, cursor, found): &mut (&str, String, BTreeSet<String>)| {
+        let page = client.run(&format!("{scan} {cursor} COUNT {}", COUNT / 2)).items();
+        *cursor = page[0].text();
+        assert!(cursor.parse::<u64>().expect("a number") < 1 << 53);
+        found.extend(page[1].items().iter().map(Value::text));
+    };
+    scans.iter_mut().for_each(&mut next_page);
+    fail_over(&nodes[1]);
+    for scan in &mut scans {
+        assert_ne!(scan.1, "0");
+        while scan.1 != "0" {
+            next_page(scan);
+        }
+        assert_eq!(scan.2.len(), COUNT, "{}", scan.0);
+    }
+}

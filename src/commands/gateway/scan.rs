@@ -3,20 +3,18 @@
 use super::fence;
 use crate::base::Slot;
 use crate::commands::admission::routing;
-use crate::commands::scan::{Options, Page};
+use crate::commands::scan::{Options, PROCESS_BITS, Page, process_of};
 use crate::commands::{Args, CallContext, Ctx, Reply, observers};
 use crate::keyspace::{EntryRef, POSITION_BITS};
 use crate::spec::{CmdError, CmdResult, Event, Flags};
 
-const PROCESS_BITS: u32 = 12;
 const HASH_BITS: u32 = 27;
 
 /// A cursor. As a number it stays below 2^53, so that JavaScript and Lua represent it exactly.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Cursor {
     pub slot: Slot,
-    /// A short hash of the run ID of the process that issued the cursor. Each process hashes
-    /// differently, so any other process scans the slot from its start.
+    /// The process that issued the cursor. Any other process scans the slot from its start.
     process: u64,
     /// The high bits of the lowest hash that is still to be returned.
     hash: u64,
@@ -79,8 +77,7 @@ fn write_page(
         cx.view.zip(server.cluster.as_ref()).ok_or(CmdError::ClusterDisabled)?;
     routing::check_slot(cx, Flags::READONLY, first)?;
     let last = view.end_of_own_range(first).ok_or(fence::MIGRATING)?;
-    let process =
-        u64::from(Slot::of(&server.identity.run_id.to_text()).number()) % (1 << PROCESS_BITS);
+    let process = process_of(server);
     let hash = if cursor.process == process { cursor.hash } else { 0 };
     // Skip keys below the cursor's hash: the scan may resume in a bucket that an earlier page has
     // already returned.

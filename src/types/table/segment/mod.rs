@@ -45,10 +45,10 @@ const COUNTS: usize = 2 * size_of::<usize>();
 const USUAL_VALUE: usize = 128;
 
 /// A scan position consists of this many leading bits of the hash.
-pub(super) const POSITION_BITS: u32 = 48;
-/// The number of hash bits after the segment's prefix that select a bucket. The same number remains
-/// for prefixes.
-const BUCKET_BITS: u32 = 24;
+pub(super) const POSITION_BITS: u32 = 41;
+/// The number of hash bits after the segment's prefix that select a bucket. The others remain for
+/// prefixes, which is enough for 2^24 segments.
+const BUCKET_BITS: u32 = 16;
 
 #[derive(Clone)]
 pub(super) struct Segment {
