@@ -176,7 +176,9 @@ fn run_script(
         flags: known.flags,
         profile: &known.profile,
         only_reads,
-        may_write: !only_reads && known.proof.names_write(),
+        may_write: !(only_reads
+            || known.proof.only_reads()
+            || known.flags.contains(ScriptFlags::NO_WRITES)),
         is_deleting: known.proof.only_deletes() && known.flags.contains(ScriptFlags::UNDECLARED),
     };
     let script = Script {

@@ -18,11 +18,13 @@ mod conditions;
 mod deleting;
 mod expressions;
 mod lexer;
+mod reading;
 mod statements;
 mod value;
 
 pub use self::deleting::{Cleanup, Deleting};
 use self::lexer::{Lexer, Token};
+use self::reading::only_reads;
 use self::statements::Analysis;
 use crate::resp::RawRequest;
 
@@ -65,7 +67,7 @@ pub struct Proof {
     /// uses as command names.
     command_args: Option<Box<[usize]>>,
     names_whole_keyspace_command: bool,
-    names_write: bool,
+    only_reads: bool,
     deleting: Option<Box<Deleting>>,
 }
 
@@ -75,22 +77,16 @@ impl Proof {
     #[must_use]
     pub fn of(body: &[u8], commands: &dyn CommandKeys) -> Proof {
         if body.len() > SOURCE_BYTES_MAX {
-            return Proof {
-                names_whole_keyspace_command: true,
-                names_write: true,
-                ..Proof::default()
-            };
+            return Proof { names_whole_keyspace_command: true, ..Proof::default() };
         }
-        let (mut names_whole_keyspace_command, mut names_write) = (false, false);
-        for token in Lexer::new(body) {
-            if let Token::String(Some(text)) = token {
-                names_whole_keyspace_command |= commands.needs_whole_keyspace(text);
-                names_write |= commands.is_write(text);
-            }
-        }
+        let names_whole_keyspace_command = Lexer::new(body).any(|token| match token {
+            Token::String(Some(text)) => commands.needs_whole_keyspace(text),
+            _ => false,
+        });
+        let only_reads = only_reads(body, commands);
         let command_args = Analysis::run(body, commands).map(Vec::into_boxed_slice);
         let deleting = Deleting::of(body, commands).map(Box::new);
-        Proof { command_args, names_whole_keyspace_command, names_write, deleting }
+        Proof { command_args, names_whole_keyspace_command, only_reads, deleting }
     }
 
     /// Whether the script uses only its declared keys when it is called with `args` as ARGV.
@@ -109,10 +105,10 @@ impl Proof {
         self.names_whole_keyspace_command
     }
 
-    /// Whether a string literal is the name of a write command.
+    /// Whether each call names its command in a literal, and none is a write.
     #[must_use]
-    pub fn names_write(&self) -> bool {
-        self.names_write
+    pub fn only_reads(&self) -> bool {
+        self.only_reads
     }
 
     /// Whether the script calls commands, and each call visibly lists keys or removes data.
