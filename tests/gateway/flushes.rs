@@ -38,19 +38,17 @@ fn one_scan_examines_its_count_of_keys_on_all_shards_and_few_more() {
     assert!((2500..2700).contains(&found), "{found}");
 }
 
-#[test]
-fn keys_finds_the_keys_of_a_slot_that_is_moving() {
+/// Sends a request while a slot is moving, and checks its reply after the move.
+fn check_across_a_move(request: &[&str], expected: &str) {
     let nodes = cache(&[]);
     on_all(&nodes, "CONFIG SET gateway-outage-timeout 0");
     let [source, target] = [&nodes[2], &nodes[0]];
     let [source_id, target_id] = [source, target].map(|it| it.client().run("CLUSTER MYID").text());
-    let mut flusher = client(&nodes[1]);
-    flusher.check("MSET {a}1 1 {a}2 2 b 3 => +OK");
+    let mut lister = client(&nodes[1]);
+    lister.check("MSET {a}1 1 {a}2 2 b 3 => +OK");
     target.client().check(&format!("CLUSTER SETSLOT 15495 IMPORTING {source_id} => +OK"));
     source.client().check(&format!("CLUSTER SETSLOT 15495 MIGRATING {target_id} => +OK"));
-    let script =
-        "local keys = redis.call('KEYS', '*') redis.call('DEL', unpack(keys)) return #keys";
-    flusher.send(&encode(&["EVAL", script, "0"])).expect("sent");
+    lister.send(&encode(request)).expect("sent");
     wait_for(&nodes[1], "gateway_waiting_clients", 1);
     let port = target.port().to_string();
     let migrate = ["MIGRATE", "127.0.0.1", &port, "", "0", "60000", "KEYS", "{a}1", "{a}2"];
@@ -58,7 +56,30 @@ fn keys_finds_the_keys_of_a_slot_that_is_moving() {
     for node in [target, source] {
         node.client().check(&format!("CLUSTER SETSLOT 15495 NODE {target_id} => +OK"));
     }
-    flusher.check("=> (integer) 3\nEXISTS {a}1 {a}2 b => (integer) 0");
+    lister.check(expected);
+}
+
+#[test]
+fn keys_finds_the_keys_of_a_slot_that_is_moving() {
+    let script =
+        "local keys = redis.call('KEYS', '*') redis.call('DEL', unpack(keys)) return #keys";
+    check_across_a_move(
+        &["EVAL", script, "0"],
+        "=> (integer) 3\nEXISTS {a}1 {a}2 b => (integer) 0",
+    );
+}
+
+#[test]
+fn keys_outside_a_script_finds_the_keys_of_a_slot_that_is_moving() {
+    check_across_a_move(&["KEYS", "*"], r#"=> ["b", "{a}1", "{a}2"]"#);
+}
+
+#[test]
+fn keys_needs_no_right_to_scan() {
+    let nodes = cache(&[]);
+    on_all(&nodes, "ACL SETUSER lister on nopass ~* +keys");
+    let mut client = client(&nodes[0]);
+    client.check("SET a 1 => +OK\nAUTH lister any => +OK\nKEYS * => [\"a\"]");
 }
 
 #[test]
@@ -192,6 +213,8 @@ fn script_or_function_that_catches_a_refused_deletion_fails() {
         "redis.pcall('DEL', 'b') return redis.call('SSCAN', 'a', 0, 'MATCH', 'none')",
         "redis.pcall('INCR', 'b') redis.pcall('DEL', 'b') return redis.call('SSCAN', 'a', 0)",
         "if redis.pcall('EXISTS', 'b') == 1 then redis.call('DEL', 'b') end",
+        "if redis.pcall('EXISTS', 'b') == 1 then redis.call('D' .. 'EL', 'b') end",
+        "if redis.pcall('EXISTS', 'b') == 1 then redis['call']('DEL', 'b') end",
     ] {
         // The first call keeps the script from running in steps.
         let body = format!("redis.call('TYPE', 'a') {body}");

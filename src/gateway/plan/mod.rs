@@ -243,6 +243,9 @@ impl<'p> Planner<'p, '_> {
                 self.manage_scripts(call, merge)
             }
             Route::AllShards(merge) if self.is_sharded() => {
+                if let Some(planned) = self.plan_keys(call) {
+                    return Ok(planned);
+                }
                 // Start at a random shard, because RANDOMKEY returns the first non-nil reply.
                 let mut shards = shards(&self.layout.primaries);
                 let start = self.cx.rng.index(shards.len());

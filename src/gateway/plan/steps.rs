@@ -10,7 +10,7 @@ use crate::commands::scripting::stepwise::{needs_steps, tagged_slot};
 use crate::gateway::outcome::Class;
 use crate::gateway::reply::{Reply, STEPWISE_ADVICE};
 use crate::gateway::round::{Block, Kind, Payload, Target};
-use crate::gateway::steps::{DeletingScript, Rehearsal, Rename, Step, Steps, Verdict};
+use crate::gateway::steps::{DeletingScript, Keys, Rehearsal, Rename, Step, Steps, Verdict};
 use crate::resp::{Encoder, OwnedRequest};
 use crate::spec::{CmdError, CmdResult, Flags};
 use crate::state::scripting::scripts::CachedScript;
@@ -65,6 +65,19 @@ impl<'p> Planner<'p, '_> {
         call.command.spec.name == "rename"
             && self.allows_steps()
             && !self.cx.settings.is_durable_when_sharded()
+    }
+
+    /// Plans a KEYS as a whole SCAN, which is right even while slots move. Returns `None` for any
+    /// other request, and if it must go to each shard instead.
+    pub(super) fn plan_keys(&mut self, call: &Call<'_>) -> Option<Planned> {
+        if call.command.spec.name != "keys" || !self.allows_steps() {
+            return None;
+        }
+        let keys = Keys::new(call.request.arg(1), self.cx)?;
+        Some(match self.round.admits(Kind::Alone) {
+            true => self.begin_steps(Steps::Keys(keys)),
+            false => Planned::Later,
+        })
     }
 
     fn begin_rename(&mut self, call: &Call<'_>) -> Planned {

@@ -1,12 +1,15 @@
-//! Requests that run in *steps*, with `gateway-stepwise`: RENAME across slots, and deleting
-//! scripts.
+//! Requests that run in *steps*: KEYS, and with `gateway-stepwise` also RENAME across slots and
+//! deleting scripts.
 //!
 //! A step is an ordinary request of the client, alone in its round. Its reply comes here instead of
 //! going to the client, and decides the next step. Nothing is held on any node between two steps.
 
+mod keys;
+mod listing;
 mod rename;
 mod script;
 
+pub(super) use self::keys::Keys;
 pub(super) use self::rename::Rename;
 pub(super) use self::script::{DeletingScript, Rehearsal, Verdict};
 use super::Context;
@@ -14,6 +17,7 @@ use super::merge::may_have_run;
 use super::outcome::Class;
 use super::reply::write_partial_failure;
 use crate::base::Slot;
+use crate::commands::Registered;
 use crate::resp::{Encoder, OwnedRequest};
 use crate::spec::CmdError;
 
@@ -42,6 +46,7 @@ pub(super) enum Step {
 
 /// A request that runs in steps.
 pub(super) enum Steps {
+    Keys(Keys),
     Rename(Rename),
     Rehearsal(Rehearsal),
     Script(Box<DeletingScript>),
@@ -50,6 +55,7 @@ pub(super) enum Steps {
 impl std::fmt::Debug for Steps {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self {
+            Steps::Keys(_) => "Keys",
             Steps::Rename(_) => "Rename",
             Steps::Rehearsal(_) => "Rehearsal",
             Steps::Script(_) => "Script",
@@ -62,6 +68,7 @@ impl Steps {
     /// pause.
     pub fn resume(&mut self, reply: Vec<u8>, cx: &Context<'_>) -> Action {
         let action = match self {
+            Steps::Keys(keys) => keys.resume(reply),
             Steps::Rename(rename) => rename.resume(reply, cx),
             Steps::Rehearsal(rehearsal) => rehearsal.resume(cx),
             Steps::Script(script) => script.resume(reply, cx),
@@ -84,7 +91,7 @@ impl Steps {
     pub fn has_effect(&self) -> bool {
         match self {
             Steps::Rename(rename) => rename.has_effect(),
-            Steps::Rehearsal(_) => false,
+            Steps::Keys(_) | Steps::Rehearsal(_) => false,
             Steps::Script(script) => script.has_effect(),
         }
     }
@@ -98,11 +105,17 @@ impl Steps {
     /// The approximate memory that the request keeps between its steps.
     pub fn heap_bytes(&self) -> usize {
         match self {
+            Steps::Keys(keys) => keys.heap_bytes(),
             Steps::Rename(rename) => rename.heap_bytes(),
             Steps::Rehearsal(rehearsal) => rehearsal.heap_bytes(),
             Steps::Script(script) => script.heap_bytes(),
         }
     }
+}
+
+/// The command with this declared name, unless `rename-command` has disabled it.
+fn find_command(name: &str, cx: &Context<'_>) -> Option<&'static Registered> {
+    cx.table.top_level().find(|it| it.spec.name == name && !it.called.is_empty())
 }
 
 fn encode(error: &CmdError) -> Vec<u8> {

@@ -3,18 +3,16 @@
 //! A write whose reply the script discards waits for a batch. All such writes run before the next
 //! command whose reply the script needs, and before the script's own reply.
 
-mod listing;
 mod rehearsal;
 mod writes;
 
 use std::sync::Arc;
 
-use self::listing::Listing;
 pub(in crate::gateway) use self::rehearsal::{Rehearsal, Verdict};
 use self::writes::{Rule, Write, Writes};
-use super::{Action, Step, counted, encode};
+use super::listing::Listing;
+use super::{Action, Step, counted, encode, find_command};
 use crate::base::Millis;
-use crate::commands::Registered;
 use crate::commands::permission::{self, DenialLog};
 use crate::commands::scripting::stepwise::{Input, Output, Suspendable, check_command, log};
 use crate::gateway::Context;
@@ -269,11 +267,6 @@ fn start(
     let permit = cx.scripts.admit()?;
     let lease = cx.server.scripts.lend(cx.client.shared.worker(), cx.settings.script_memory_max);
     Suspendable::new(script, call.into(), cx.client.proto, lease, permit)
-}
-
-/// The command with this declared name, unless `rename-command` has disabled it.
-fn find_command(name: &str, cx: &Context<'_>) -> Option<&'static Registered> {
-    cx.table.top_level().find(|it| it.spec.name == name && !it.called.is_empty())
 }
 
 /// Whether a reply is an error that one server would give too. Any other error ends a script even

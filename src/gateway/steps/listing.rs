@@ -1,4 +1,4 @@
-//! A script's SCAN or KEYS, as a series of SCAN steps.
+//! A KEYS, or a script's SCAN, as a series of SCAN steps.
 //!
 //! A node's page ends with its range of slots, so one page need not have examined COUNT keys. And
 //! a KEYS on each shard would miss the keys of a slot that moves between them, which SCAN does not.
@@ -73,7 +73,7 @@ impl Listing {
         OwnedRequest::from_args(start.chain([&b"COUNT"[..], count.as_bytes()]))
     }
 
-    /// Takes a page. Returns the reply for the script, once no further page is needed.
+    /// Takes a page. Returns the whole reply, once no further page is needed.
     pub fn add(&mut self, page: &[u8]) -> Option<Vec<u8>> {
         let mut fields = scanner::elements(page);
         self.cursor = scanner::text(fields.next().unwrap_or_default()).to_vec();
@@ -91,10 +91,10 @@ impl Listing {
         (number == 0 || self.left == Some(0) || is_past_slot).then(|| self.reply())
     }
 
-    fn reply(&self) -> Vec<u8> {
+    fn reply(&mut self) -> Vec<u8> {
         let mut all = Encoder::default();
         all.array(self.count);
-        all.raw(&self.keys);
+        all.raw(&std::mem::take(&mut self.keys));
         let all = all.into_bytes();
         let mut out = Encoder::default();
         if self.left.is_some() {
