@@ -215,6 +215,8 @@ fn script_or_function_that_catches_a_refused_deletion_fails() {
         "if redis.pcall('EXISTS', 'b') == 1 then redis.call('DEL', 'b') end",
         "if redis.pcall('EXISTS', 'b') == 1 then redis.call('D' .. 'EL', 'b') end",
         "if redis.pcall('EXISTS', 'b') == 1 then redis['call']('DEL', 'b') end",
+        "if redis.pcall('EXISTS', 'b') == 1 then _G['redis']['call']('DEL', 'b') end",
+        "if redis.pcall('EXISTS', 'b') == 1 then loadstring('redis.call(...)')('DEL', 'b') end",
     ] {
         // The first call keeps the script from running in steps.
         let body = format!("redis.call('TYPE', 'a') {body}");

@@ -19,7 +19,8 @@ pub(super) fn only_reads(body: &[u8], commands: &dyn CommandKeys) -> bool {
                         if !commands.is_write(name)
                 )
             }
-            // An alias or an index could hide a call.
+            // Generated code, the global table, an alias or an index could hide a call.
+            (_, Name(b"load" | b"loadstring" | b"_G" | b"getfenv")) => false,
             (Name(b"redis" | b"server"), next) => next == Symbol("."),
             _ => true,
         };
