@@ -171,6 +171,12 @@ fn cluster_on_loopback_takes_a_password_and_restarts() {
     let other = start(Redpoll, directives);
     meet(&node, &other);
     wait_until_linked(&node, &other);
+    // The node dials again when it learns the name, and only a link shows that it is loopback.
+    eventually("the node has a link to the name", || {
+        let address = format!(" localhost:{}@", other.port());
+        let table = node.client().run("CLUSTER NODES").text();
+        table.lines().any(|line| line.contains(&address) && line.contains(" connected"))
+    });
     ok(&node, "CONFIG SET requirepass pw");
     restart(&mut node, "");
     wait_until_linked(&node, &other);
