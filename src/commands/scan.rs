@@ -13,8 +13,8 @@ pub const PROCESS_BITS: u32 = 12;
 // JavaScript and Lua must represent a cursor exactly.
 const _: () = assert!(PROCESS_BITS + Table::POSITION_BITS <= f64::MANTISSA_DIGITS);
 
-/// A short hash of this process's run ID, for a cursor. Each process hashes differently, so no other
-/// can continue from the cursor's position.
+/// A short hash of this process's run ID, for a cursor. Each process hashes differently, so no
+/// other can continue from the cursor's position.
 #[must_use]
 pub fn process_of(server: &Server) -> u64 {
     u64::from(Slot::of(&server.identity.run_id.to_text()).number()) % (1 << PROCESS_BITS)

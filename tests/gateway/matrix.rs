@@ -91,7 +91,11 @@ fn behaves(entry: &TestServer, command: &Registered, key: &'static str, is_serve
     const UNAVAILABLE: [&str; 7] =
         ["LOADING", "NOACK", "MASTERDOWN", "CLUSTERDOWN", "TRYAGAIN", "MOVED", "READONLY"];
     let mut args: Vec<_> = command.spec.name.split('|').collect();
-    append(command.spec.args, key, &mut args);
+    match command.spec.name {
+        // A pattern without a wildcard needs only one shard.
+        "keys" => args.push("*"),
+        _ => append(command.spec.args, key, &mut args),
+    }
     while !command.spec.arity.accepts(args.len()) {
         assert!(args.len() < 20, "the grammar contradicts the arity: {args:?}");
         args.push(key);

@@ -13,11 +13,12 @@ pub(super) fn only_reads(body: &[u8], commands: &dyn CommandKeys) -> bool {
         let is_harmless = match (previous, token) {
             (Symbol("."), Name(b"call" | b"pcall")) => {
                 let mut rest = tokens.clone();
-                matches!(
-                    [rest.next(), rest.next(), rest.next()],
-                    [Some(Symbol("(" | ",")), Some(Token::String(Some(name))), Some(Symbol("," | ")"))]
-                        if !commands.is_write(name)
-                )
+                match [(); 3].map(|()| rest.next().unwrap_or(Token::End)) {
+                    [Symbol("(" | ","), Token::String(Some(name)), Symbol("," | ")")] => {
+                        !commands.is_write(name)
+                    }
+                    _ => false,
+                }
             }
             // Generated code, the global table, an alias or an index could hide a call.
             (_, Name(b"load" | b"loadstring" | b"_G" | b"getfenv")) => false,

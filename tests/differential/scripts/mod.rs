@@ -157,10 +157,10 @@ pub fn compare_calls(pair: Option<Pair>, scripts: u64) {
             args.extend(keys);
             args.extend(step.args.iter().cloned());
             let [mut theirs, ours] = [&mut reference, &mut subject].map(|it| it.call(&args));
-            // A script can no longer hide a write that sharding has refused. It must now fail with
-            // the error that the previous release has let it catch.
-            let may_have_hidden = pair.oracle == Oracle::Previous && pair.tag().is_some();
-            if may_have_hidden && ours.is_error() && !theirs.is_error() {
+            // On a gateway, a relay cannot hide a command that sharding has refused. It must fail
+            // with the error that the reference has let it catch.
+            let is_refusal = ours.is_error() && ours.to_string().to_lowercase().contains("cluster");
+            if pair.tag().is_some() && is_refusal && !theirs.is_error() {
                 args[1] = RELAYS[0].into();
                 theirs = reference.call(&args);
             }
