@@ -61,8 +61,8 @@ pub fn collection<T: Collection>(
     let server = cx.server;
     let process = || process_of(server) << Table::POSITION_BITS;
     let mut position = cursor % (1 << Table::POSITION_BITS);
-    // A gateway hides a failover or a migration from its client, so the scan starts again. A client
-    // that alternates between replicas would then never finish.
+    // A gateway hides a failover or a migration from its client, so the scan starts again. Other
+    // clients may alternate between replicas, and would never finish if it did.
     if position > 0 && cx.serves_gateway() && cursor != process() | position {
         position = 0;
     }
