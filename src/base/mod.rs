@@ -14,6 +14,7 @@ pub mod longdouble;
 mod no_room;
 pub mod number;
 mod padded;
+mod release;
 pub mod rng;
 #[cfg(test)]
 pub mod seeds;
@@ -31,6 +32,7 @@ pub use id::{GroupId, JobId, NodeId, ReplId};
 pub use longdouble::LongDouble;
 pub use no_room::NoRoom;
 pub use padded::CachePadded;
+pub use release::Release;
 pub use rng::Rng;
 pub use shared::SharedMap;
 pub use slot::{Slot, SlotSet};

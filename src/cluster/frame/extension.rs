@@ -6,7 +6,7 @@
 use std::net::{Ipv4Addr, Ipv6Addr};
 
 use super::decode::{FrameError, Reader};
-use crate::base::{Millis, NodeId, ReplId};
+use crate::base::{Millis, NodeId, Release, ReplId};
 use crate::cluster::succession::{Floor, REPLIDS_MAX};
 
 const RECORD_HEADER_LEN: usize = 8;
@@ -26,6 +26,7 @@ const ZONE: u16 = 8;
 /// redpoll's own types, far from those of Redis and Valkey.
 const REPLID: u16 = 0x7270;
 const FLOOR: u16 = 0x7271;
+const RELEASE: u16 = 0x7272;
 
 const SECRET_LEN: usize = 40;
 const ID_LEN: usize = 40;
@@ -59,6 +60,8 @@ pub enum Extension {
         age: Millis,
         floor: Floor,
     },
+    /// The release that the sender runs.
+    Release(Release),
 }
 
 impl Extension {
@@ -75,6 +78,7 @@ impl Extension {
             Extension::Zone(_) => ZONE,
             Extension::Replid(_) => REPLID,
             Extension::Floor { .. } => FLOOR,
+            Extension::Release(_) => RELEASE,
         }
     }
 
@@ -99,6 +103,9 @@ impl Extension {
                 data.extend([age.0, floor.offset].into_iter().flat_map(u64::to_be_bytes));
                 data.extend(floor.replids.iter().flat_map(|it| it.to_text()));
                 data
+            }
+            Extension::Release(Release { major, minor }) => {
+                [major.to_be_bytes(), minor.to_be_bytes()].concat()
             }
         };
         data.resize(data.len().next_multiple_of(8), 0);
@@ -143,6 +150,7 @@ impl Extension {
             ZONE => name(data).map(Extension::Zone),
             REPLID => Some(Extension::Replid(replids(data).ok_or(bad)?.first().copied())),
             FLOOR => Some(floor(&mut fields).ok_or(bad)?),
+            RELEASE => Some(release(&mut fields).ok_or(bad)?),
             _ => None,
         })
     }
@@ -154,6 +162,12 @@ fn floor(fields: &mut Reader<'_>) -> Option<Extension> {
     let offset = fields.u64().ok()?;
     let replids = replids(fields.take(fields.rest()).ok()?)?;
     Some(Extension::Floor { primary, age, floor: Floor { offset, replids } })
+}
+
+fn release(fields: &mut Reader<'_>) -> Option<Extension> {
+    let major = fields.u16().ok()?;
+    let minor = fields.u16().ok()?;
+    Some(Extension::Release(Release { major, minor }))
 }
 
 fn replids(data: &[u8]) -> Option<Vec<ReplId>> {

@@ -120,6 +120,7 @@ fn extensions_of_later_versions_round_trip() {
         Extension::ClientTlsPort(u16::MAX),
         Extension::Zone("z".repeat(255)),
         Extension::RedisSecret,
+        Extension::Release(crate::base::Release { major: 1, minor: 258 }),
         Extension::Replid(None),
         Extension::Replid(Some(ReplId::random(&mut rng))),
         Extension::Floor {

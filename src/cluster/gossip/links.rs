@@ -78,7 +78,7 @@ impl Bus {
         let buffers = LinkBuffers::default();
         let is_outdated = false;
         let opened =
-            BusLink { direction, node, created, peer_ip, local_ip, is_tls, is_outdated, buffers };
+            BusLink { direction, node, created, peer_ip, local_ip, is_tls, is_outdated, is_redpoll: false, buffers };
         self.links.insert(link, opened);
     }
 

@@ -14,6 +14,7 @@ mod links;
 mod pings;
 mod primary_identity;
 pub mod receive;
+pub mod releases;
 pub mod removal;
 pub mod send;
 
@@ -54,6 +55,8 @@ struct BusLink {
     is_tls: bool,
     /// The next connection to the node replaces this link.
     is_outdated: bool,
+    /// The latest frame on the link came from a redpoll node.
+    is_redpoll: bool,
     buffers: LinkBuffers,
 }
 

@@ -56,6 +56,8 @@ impl Bus {
             warn!(node = %frame.header.sender, epoch, "ignoring message with implausible epoch");
             return None;
         }
+        let contents = Contents::from_flags(frame.header.message_flags);
+        self.links.get_mut(&link)?.is_redpoll = contents != Contents::Unreported;
         Some((self.sender_of(cx, link, &frame.header), frame))
     }
 
@@ -129,6 +131,7 @@ impl Bus {
                 | Extension::Zone(_)
                 | Extension::RedisSecret => {} // see `announcement.rs`
                 Extension::Replid(_) | Extension::Floor { .. } => {} // see `floors.rs`
+                Extension::Release(_) => {} // see `releases.rs`
             }
         }
         let primary = header.primary.and_then(|id| cx.table.get(id));

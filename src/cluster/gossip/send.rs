@@ -1,7 +1,7 @@
 //! Outgoing frames: headers, heartbeats with their gossip, and broadcasts.
 
 use super::{Bus, KEY, NODES_MAX, announcement, floors, introduction, lease_grant};
-use crate::base::{Millis, NodeId};
+use crate::base::{Millis, NodeId, Release};
 use crate::cluster::context::Context;
 use crate::cluster::frame::{
     Body, Contents, Extension, Frame, GossipEntry, HEADER_LEN, Header, Heartbeat, HeartbeatKind,
@@ -152,6 +152,7 @@ impl Bus {
         let Some(known) = self.links.get(&link).filter(|_| !self.is_silent) else { return };
         let direction = known.direction;
         let peer = known.node;
+        let release = known.is_redpoll.then_some(Extension::Release(Release::CURRENT));
         if kind != HeartbeatKind::Pong
             && direction == Direction::Outbound
             && let Some(node) = peer.and_then(|peer| cx.table.gossip_mut(peer, KEY))
@@ -168,6 +169,7 @@ impl Bus {
         let mut extensions = self.extensions_for(cx, peer);
         announcement::add_announcement(cx, peer, &mut header, &mut extensions);
         floors::add_extensions(cx, peer, &mut extensions);
+        extensions.extend(release);
         header.message_flags |= MessageFlags::EXT_DATA; // also advertises extension support
         let body = Body::Heartbeat(Heartbeat { kind, gossip, extensions });
         self.send_frame(cx, &[link], Frame { header, body });

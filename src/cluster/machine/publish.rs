@@ -49,6 +49,7 @@ impl Machine {
             state: self.cx.state(),
             me: index_of(me.id).expect("this node is in the list"),
             my_primary: me.primary.and_then(index_of),
+            oldest_release: self.cx.table.oldest_release(),
             size: self.cx.table.size(),
             is_single_shard: self.cx.settings.single_shard,
             has_sole_owner: owners.iter().all(|it| *it == owners[0] && *it != NodeIndex::NONE),

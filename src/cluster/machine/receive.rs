@@ -8,7 +8,7 @@ use crate::base::{ConfigEpoch, NodeId, SlotSet};
 use crate::cluster::failover::{candidate, floor, manual, voter};
 use crate::cluster::frame::{Body, Header, HeartbeatKind, MessageFlags, NodeFlags};
 use crate::cluster::gossip::{
-    Incoming, PeerCheck, announcement, failure, floors, introduction, receive,
+    Incoming, PeerCheck, announcement, failure, floors, introduction, receive, releases,
 };
 use crate::cluster::io::Action;
 use crate::cluster::link::LinkId;
@@ -134,6 +134,7 @@ impl Machine {
             }
             announcement::read_announcement(&mut self.cx, header, extensions);
             floors::read_extensions(&mut self.cx, incoming, is_answer);
+            releases::read_extensions(&mut self.cx, incoming, is_answer);
             floor::discard_outdated_file(&mut self.cx);
             announcement::classify_peer(&mut self.cx, &mut self.bus, sender, extensions);
         }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::announcement::Announcement;
-use crate::base::{ConfigEpoch, Epoch, Millis, NodeId, ReplId, SlotSet};
+use crate::base::{ConfigEpoch, Epoch, Millis, NodeId, Release, ReplId, SlotSet};
 use crate::cluster::frame::{Contents, NodeFlags};
 use crate::cluster::link::LinkId;
 use crate::cluster::succession::Floor;
@@ -122,6 +122,8 @@ pub struct GossipState {
     pub data_received: Millis,
     /// A heartbeat has arrived since this node started, so the local flags are known.
     pub has_sent_heartbeat: bool,
+    /// `None` until the peer has announced its release, or has answered a ping without one.
+    pub release: Option<Release>,
     /// The latest lease that this node granted for that node's slots.
     pub lease_grant: Option<LeaseGrant>,
     /// Its latest frame claimed slots as a primary, whether or not the claim is valid.

@@ -21,7 +21,7 @@ use super::import_state::ImportStates;
 use super::node::{FailoverState, GossipState, Node, TABLE_FLAGS, UNANSWERED_MAX};
 use super::sorted_nodes::SortedNodes;
 use super::writers::{Failover, Gossip, Key, Ownership, SlotMap};
-use crate::base::{ConfigEpoch, Epoch, Millis, NodeId, Slot, SlotSet};
+use crate::base::{ConfigEpoch, Epoch, Millis, NodeId, Release, Slot, SlotSet};
 use crate::cluster::frame::NodeFlags;
 
 /// The number of nodes from which a cluster counts as large.
@@ -385,6 +385,17 @@ impl NodeTable {
     #[must_use]
     pub fn size(&self) -> usize {
         self.nodes.iter().filter(|node| node.is_voter()).count()
+    }
+
+    /// The oldest release that a node may run. A node whose release is unknown may run any, unless
+    /// it is marked FAIL: a node that stays down must not keep the others on their fallbacks.
+    #[must_use]
+    pub fn oldest_release(&self) -> Release {
+        let peers = self.nodes.iter().filter(|node| !node.is_me() && !node.is_handshake());
+        let release_of = |node: &Node| {
+            node.gossip.release.or((!node.has(NodeFlags::FAIL)).then_some(Release::V0_7))
+        };
+        peers.filter_map(release_of).fold(Release::CURRENT, Release::min)
     }
 
     /// The number of voters that form a majority.

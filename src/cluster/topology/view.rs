@@ -10,7 +10,7 @@ use super::announcement::{Announcement, Audience, EndpointType};
 use super::node::{Address, Node};
 use super::report::Report;
 use super::state::{State, Why};
-use crate::base::{JobId, NodeId, Slot, SlotSet};
+use crate::base::{JobId, NodeId, Release, Slot, SlotSet};
 use crate::cluster::frame::NodeFlags;
 
 /// A node's position in [`ClusterView::nodes`].
@@ -89,6 +89,9 @@ pub struct ClusterView {
     /// The slots that the log owns, has released or imports. Their keys must not be deleted,
     /// whatever node the slot map names.
     pub held: SlotSet,
+    /// The oldest release that a node may run. Code that needs a later one on other nodes falls
+    /// back while this is too old.
+    pub oldest_release: Release,
     /// The number of primaries with slots.
     pub size: usize,
     /// `cluster-single-shard`: the keys of a request may be in any slots.

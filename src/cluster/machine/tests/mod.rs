@@ -13,6 +13,7 @@ mod leaving;
 mod membership;
 mod ownership;
 mod primary_identity;
+mod releases;
 mod restarted_primary;
 mod saving;
 mod transports;
