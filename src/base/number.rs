@@ -114,8 +114,7 @@ pub fn format_shortest(value: f64) -> DoubleText {
     }
 }
 
-/// Prints a double like C's `%.17g`, as Redis 7.0 does. Used for files, digests and scripts'
-/// arguments.
+/// Prints a double like C's `%.17g`, as Redis 7.0 does. Used for files and digests.
 #[must_use]
 pub fn format_double(value: f64) -> DoubleText {
     if value.is_nan() {

@@ -2,7 +2,7 @@
 
 use sha1::{Digest, Sha1};
 
-use crate::base::number::format_double;
+use crate::base::number::format_shortest;
 use crate::resp::{OwnedRequest, Proto};
 use crate::script::convert::push_reply;
 use crate::script::lua::{Buffers, Frame, Kind, Outcome, Pushed, Raise};
@@ -112,23 +112,20 @@ fn read_command(frame: &mut Frame<'_>, request: &mut OwnedRequest) -> Result<(),
     Ok(())
 }
 
-/// Adds a number as an argument. Whole numbers that commands can take as integers get no exponent.
+/// Adds a number as an argument, in its shortest form. Whole numbers that commands can take as
+/// integers get no exponent.
 #[inline]
 fn push_number(request: &mut OwnedRequest, number: f64) {
-    const EXPONENT_FROM: f64 = 1e17;
     const EXACT_UP_TO: f64 = (1_u64 << 62) as f64;
     const INTEGERS_END: f64 = (1_u64 << 63) as f64;
     match number.abs() {
         // Without its sign, a negated zero is a valid integer.
         0.0 => request.push(b"0"),
-        EXPONENT_FROM..=EXACT_UP_TO => {
-            request.push(itoa::Buffer::new().format(number as i64).as_bytes());
-        }
         // The shortest digits that identify the number, padded with zeros, as in Redis 7.2.
         size if size > EXACT_UP_TO && size <= INTEGERS_END => {
             request.push(number.to_string().as_bytes());
         }
-        _ => request.push(&format_double(number)),
+        _ => request.push(&format_shortest(number)),
     }
 }
 

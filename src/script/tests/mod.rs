@@ -155,6 +155,25 @@ fn check(cases: &[(&str, &str)]) {
 }
 
 #[test]
+fn command_gets_a_number_in_its_shortest_form() {
+    let mut bench = Bench::new();
+    for (number, expected) in [
+        ("19.99", "19.99"),
+        ("0.1 + 0.2", "0.30000000000000004"),
+        ("-1e-5", "-0.00001"),
+        ("1.5e-9", "1.5e-9"),
+        ("1e15", "1000000000000000"),
+        ("2^62", "4611686018427387904"),
+        ("5e18", "5000000000000000000"),
+        ("1e23", "1e+23"),
+        ("-1/0", "-inf"),
+    ] {
+        let shown = bench.run(&format!("return redis.call('x', {number})[2]"), Proto::Resp2);
+        assert_eq!(shown, format!("\"{expected}\""), "{number}");
+    }
+}
+
+#[test]
 fn values_become_replies() {
     check(&[
         ("return {1,-2.9,'x',{3},nil,4}", "[:1 :-2 \"x\" [:3]]"),
@@ -163,7 +182,6 @@ fn values_become_replies() {
             "[nil :1 nil +fine -BAD x]",
         ),
         ("return {KEYS[1],ARGV[1],#KEYS,#ARGV}", "[\"k1\" \"a1\" :2 :1]"),
-        ("return redis.call('x', 3.3, 3, 1e100)[2]", "\"3.2999999999999998\""),
         ("return {math.random(1000),math.random(1000)}", "[:397 :841]"),
         (
             "return redis.pcall('fail')",
