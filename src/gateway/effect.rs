@@ -17,6 +17,12 @@ pub(super) enum Effect {
     WatchedExec,
     Subscription(Change),
     Monitor,
+    /// The gateway has refused a change of the connection's state. A library that ignores the error
+    /// would rely on that change, so the connection closes.
+    Close,
+    /// The search for the connection to which CLIENT TRACKING redirects. That request is then
+    /// planned again.
+    Search,
     /// CLIENT TRACKING, in the session that checks it.
     Tracking,
     /// The round after an accepted CLIENT TRACKING, which brings the change to the other sessions.

@@ -1,5 +1,6 @@
 //! The layout: what the gateway derives from a cluster view, once for all of a worker's clients.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::base::{NodeId, Slot, SlotSet};
@@ -57,6 +58,17 @@ impl Layout {
     #[inline]
     pub(super) fn owner(&self, slot: Slot) -> Option<&ViewNode> {
         self.view.owner(slot).map(|index| self.view.node(index))
+    }
+
+    /// The slots of each primary, and those without an owner if there are any.
+    pub(super) fn shares(&self) -> Vec<SlotSet> {
+        let before = |run: &(Slot, _)| Slot::new(run.0.number() - 1);
+        let lasts = self.runs[1..].iter().filter_map(before).chain(Slot::all().next_back());
+        let mut ranges = BTreeMap::<_, Vec<_>>::new();
+        for (&(first, owner), last) in self.runs.iter().zip(lasts) {
+            ranges.entry(owner).or_default().push((first, last));
+        }
+        ranges.into_values().map(SlotSet::from_ranges).collect()
     }
 
     /// The first primary: of the live primaries, the one with the lowest slot.

@@ -81,6 +81,8 @@ pub(super) enum TrackingRequest {
     /// Turns tracking on with the client's options. The node may have them already, because the
     /// router repeats this request behind each fence.
     Start,
+    /// The same, if the node itself reports the gap that ends with this request.
+    Resume,
     /// Replaces the options that the node may have.
     Change,
     Stop,
@@ -93,7 +95,7 @@ enum Awaited {
     Peer,
     /// The reply to PEER SCRIPT. If it is an error, the script's call reports the failure.
     Script,
-    /// The reply to PEER NARROW. If it is an error, the node sends all members.
+    /// The reply to PEER NARROW. If it is an error, the node runs the request without the hint.
     Hint,
     /// The reply to PEER ACKS.
     Acks,
@@ -117,6 +119,8 @@ pub(crate) struct Link<T> {
     pub(super) created: Millis,
     /// The node is silent, so the link takes no requests. See `Router::set_silent`.
     pub(super) is_silent: bool,
+    /// The node has sent something, so it has the client's session.
+    pub(super) has_answered: bool,
     /// The driver's connection to the node.
     pub transport: T,
     /// The requests that the driver must send.
@@ -147,6 +151,7 @@ impl<T: Default> Link<T> {
             node,
             created,
             is_silent: false,
+            has_answered: false,
             transport: T::default(),
             out: Encoder::default(),
             framer: Framer::default(),
@@ -237,14 +242,16 @@ impl<T: Default> Link<T> {
         if frame[0] == b'+' {
             let is_on = purpose != TrackingRequest::Stop;
             let has_tracked = std::mem::replace(&mut self.remote.tracks, is_on);
-            return (is_on && !has_tracked).then_some(Event::TrackingBegan);
+            let has_begun = is_on && !has_tracked && purpose != TrackingRequest::Resume;
+            return has_begun.then_some(Event::TrackingBegan);
         }
         self.remote.will_track = false;
         let has_parts = self.has_parts();
         if frame[0] == REFUSAL && has_parts && self.failure.is_empty() {
             self.failure = frame.to_vec();
         }
-        let has_old_options = self.remote.tracks && purpose != TrackingRequest::Start;
+        let is_change = matches!(purpose, TrackingRequest::Change | TrackingRequest::Stop);
+        let has_old_options = self.remote.tracks && is_change;
         (has_old_options || (frame[0] != REFUSAL && has_parts)).then_some(Event::StateFailed)
     }
 
@@ -400,8 +407,10 @@ impl<T: Default> Link<T> {
     ) {
         self.resume();
         // PEER NEXT must be the last command ahead of the request.
-        if let Payload::Narrowed(narrowed) = payload {
-            self.narrow(&narrowed.hint);
+        match payload {
+            Payload::Narrowed(narrowed) => self.narrow(&narrowed.hint),
+            Payload::Scoped(scoped) => self.narrow(&scoped.hint),
+            _ => {}
         }
         let has_hints = hints != Hints::default();
         if std::mem::replace(&mut self.has_hints, has_hints) || has_hints {
@@ -430,13 +439,23 @@ impl<T: Default> Link<T> {
                 self.out.raw(block.encoded.whole().expect("a block copies its requests"));
                 self.awaited.push_back(Awaited::Queued(block.count as u32 - 1));
             }
-            Payload::Narrowed(narrowed) => {
-                self.out.raw(&narrowed.request);
-                self.awaited.push_back(Awaited::Part(index as u32));
-                return self.narrow(END_OF_HINT);
-            }
+            Payload::Narrowed(narrowed) => return self.send_hinted(index, &narrowed.request),
+            Payload::Scoped(scoped) => return self.send_hinted(index, &scoped.request),
         }
         self.awaited.push_back(Awaited::Part(index as u32));
+    }
+
+    #[cold]
+    fn send_hinted(&mut self, index: usize, request: &[u8]) {
+        self.out.raw(request);
+        self.awaited.push_back(Awaited::Part(index as u32));
+        self.narrow(END_OF_HINT);
+    }
+
+    /// Sends a request without any effect, so that the node shows that it has the session.
+    #[cold]
+    pub(super) fn probe(&mut self) {
+        self.command(&[b"ACKS"]);
     }
 
     #[cold]

@@ -54,6 +54,10 @@ pub(super) fn merge(how: Merge, frames: &[Vec<u8>], out: &mut Encoder) {
         (Merge::Histograms, None) => return histograms(frames, out),
         // Two nodes may both report the keys of a slot that has just moved.
         (Merge::Elements, None) => return distinct(frames, Encoder::end_array, out),
+        (Merge::Concatenation, None) => {
+            out.array(frames.iter().map(|frame| scanner::len(frame)).sum());
+            return frames.iter().for_each(|frame| out.raw(scanner::body(frame)));
+        }
         (Merge::Union, None) => return distinct(frames, Encoder::end_set, out),
         (Merge::Intersection, None) => return intersection(frames, out),
     };

@@ -9,6 +9,7 @@
 //! | `effect` | what a request changes in its connection |
 //! | `reply`, `merge`, `info`, `every_node` | combine the replies of several nodes |
 //! | `intersection` | the phases of a SINTER across slots |
+//! | `scoped` | the parts of a request for all slots |
 //! | `steps` | requests that run as a series of ordinary requests |
 //! | `retry` | decides when and where to send a refused request again |
 //! | `outcome` | the table of what happens to a request whose node does not answer |
@@ -40,6 +41,7 @@ mod reply;
 mod retry;
 mod round;
 mod router;
+mod scoped;
 #[cfg(test)]
 mod simulator;
 mod steps;
@@ -51,7 +53,7 @@ mod wait_limit;
 pub(crate) use layout::Layout;
 pub(crate) use outages::Outages;
 pub(crate) use round::RoundPool;
-pub(crate) use router::{Closure, HOME, LinkFailure, Next, Router, Transport};
+pub(crate) use router::{CANCEL_WAIT, Closure, HOME, LinkFailure, Next, Router, Transport};
 
 use std::time::Duration;
 

@@ -2,7 +2,7 @@
 
 use super::link::Remote;
 use crate::resp::{Encoder, scanner};
-use crate::state::clients::monitors;
+use crate::state::clients::{monitors, tracking};
 
 /// The channel prefixes of keyspace events.
 const EVENTS: [&[u8]; 2] = [b"__keyspace@", b"__keyevent@"];
@@ -27,8 +27,12 @@ pub(super) enum Push {
     Message,
     /// The node has changed the link's subscriptions, on request or because a slot has moved.
     Confirmation,
-    /// An invalidation or another notice for a RESP3 client.
+    /// An invalidation for a RESP3 client.
     Tracking,
+    /// The connection to which the client redirects has closed.
+    RedirectBroken,
+    /// The gateway of that connection has closed it.
+    TargetLost,
     /// An invalidation in the form of a message, from a node other than the holder.
     Redirected,
     /// A line of MONITOR.
@@ -75,11 +79,13 @@ pub(super) fn read(frame: &[u8], remote: &mut Remote, is_holder: bool) -> Push {
             Push::Confirmation
         }
         monitors::PUSH_KIND => Push::Line,
+        tracking::BROKEN_PUSH => Push::RedirectBroken,
+        tracking::LOST_PUSH => Push::TargetLost,
         _ => Push::Tracking,
     }
 }
 
-/// The RESP2 form of a RESP3 push, for a subscriber that gets its own invalidations.
+/// The RESP2 form of a RESP3 push, for a subscriber that gets invalidations.
 pub(super) fn to_resp2(frame: &[u8]) -> Vec<u8> {
     let mut out = Encoder::default();
     let is_invalidation =

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use super::every_node::Inquiry;
 use super::intersection::Intersection;
 use super::{info, merge};
-use crate::resp::{Encoder, scanner};
+use crate::resp::{Encoder, Proto, scanner};
 use crate::spec::Merge;
 
 /// The start of the error with which EXEC reports an error of one of its commands.
@@ -18,8 +18,9 @@ pub(super) const STEPWISE_ADVICE: &str =
 pub(super) enum Reply {
     /// The encoded reply, which is already known.
     Ready(Cow<'static, [u8]>),
-    /// This error, for a read whose parts' replies are discarded because they can never fit.
-    TooLarge(Vec<u8>),
+    /// These bytes, in place of the parts' replies, which are discarded as they arrive: the error
+    /// of a read that can never fit, or nothing after CLIENT REPLY.
+    Replaced(Vec<u8>),
     /// The reply of the only part that counts, or a nil array if it was skipped.
     Relayed,
     /// The same for a script that `gateway-stepwise` would run in steps. If the script fails for
@@ -137,11 +138,19 @@ impl Reply {
         }
     }
 
+    /// Whether the replies of optional parts count.
+    pub fn uses_optional_parts(&self) -> bool {
+        match self {
+            Reply::Kept(kept) => kept.rule.uses_optional_parts(),
+            _ => matches!(self, Reply::Info { .. } | Reply::Answers(_) | Reply::EveryNode(_)),
+        }
+    }
+
     /// Writes the reply. `frames` are the replies of the parts that were not skipped.
     pub fn write(&self, frames: &[Vec<u8>], may_write: bool, out: &mut Encoder) {
         match self {
             Reply::Ready(reply) => out.raw(reply),
-            Reply::TooLarge(error) => out.raw(error),
+            Reply::Replaced(reply) => out.raw(reply),
             Reply::Relayed | Reply::Advised if frames.is_empty() => out.null_array(),
             Reply::Advised if has_left_slot(&frames[0]) => {
                 out.error(
@@ -169,6 +178,13 @@ impl Reply {
             Reply::Wait { closed_acks: Some(acks) } => merge::at_most(*acks, frames, out),
         }
     }
+}
+
+/// The reply to an EXEC whose watched keys may have changed.
+pub(super) fn aborted_exec(proto: Proto) -> Vec<u8> {
+    let mut out = Encoder::new(proto);
+    out.null_array();
+    out.into_bytes()
 }
 
 /// Whether a primary has ended a script because it needs other slots.

@@ -11,6 +11,7 @@ use super::intersection::Narrowed;
 use super::merge;
 use super::outcome::Class;
 use super::reply::{Kept, Reply, write_partial_failure};
+use super::scoped::Scoped;
 use super::subscriptions::Change;
 use crate::base::{Millis, NodeId, Slot};
 use crate::resp::{Encoder, RawRequest};
@@ -52,6 +53,7 @@ pub(super) enum Payload {
     Encoded(Vec<u8>),
     Transaction(Box<Block>),
     Narrowed(Box<Narrowed>),
+    Scoped(Box<Scoped>),
 }
 
 /// Encoded requests from MULTI to EXEC. The reply to the last one is the part's reply.
@@ -86,6 +88,7 @@ impl Payload {
             Payload::Encoded(bytes) => bytes.capacity(),
             Payload::Transaction(block) => block.encoded.heap_bytes(),
             Payload::Narrowed(it) => it.hint.capacity() + it.request.capacity(),
+            Payload::Scoped(it) => it.hint.capacity() + it.request.capacity(),
         }
     }
 }
@@ -278,24 +281,28 @@ impl Round {
     ) {
         let request = self.requests.len();
         let first = self.parts.len();
-        for (target, payload) in parts {
-            let is_optional = matches!(target, Target::Optional(_));
-            let traits = match target {
-                Target::Optional(_) => Traits::default(),
-                // Nodes let no script write that could move: see `check_script_call`.
-                Target::Any => Traits { may_write: false, ..traits },
-                _ => traits,
-            };
-            self.has_optional |= is_optional;
-            self.request_bytes += payload.heap_bytes();
-            self.open_effects += usize::from(traits.class.has_effect());
-            let state = State::Unsent;
-            self.parts.push(Part { request, target, payload, traits, is_repeated: false, state });
+        for part in parts {
+            self.push_part(request, part, traits);
         }
         let parts = first..self.parts.len();
         let missing = parts.len();
         let pushes = Vec::new();
         self.requests.push(Request { reply, parts, missing, in_flight: 0, held: 0, pushes });
+    }
+
+    #[inline(always)]
+    fn push_part(&mut self, request: usize, (target, payload): (Target, Payload), traits: Traits) {
+        let traits = match target {
+            Target::Optional(_) => Traits::default(),
+            // Nodes let no script write that could move: see `check_script_call`.
+            Target::Any => Traits { may_write: false, ..traits },
+            _ => traits,
+        };
+        self.has_optional |= matches!(target, Target::Optional(_));
+        self.request_bytes += payload.heap_bytes();
+        self.open_effects += usize::from(traits.class.has_effect());
+        let state = State::Unsent;
+        self.parts.push(Part { request, target, payload, traits, is_repeated: false, state });
     }
 
     /// Gives each part that refers to the round's only request a copy of that request.
@@ -313,6 +320,12 @@ impl Round {
         let reply = &mut self.requests.last_mut().expect("the round has a request").reply;
         let rule = std::mem::replace(reply, Reply::Relayed);
         *reply = Reply::Kept(Box::new(Kept { rule, result: Vec::new() }));
+    }
+
+    /// Drops the reply of the last request.
+    pub fn suppress_last_reply(&mut self) {
+        let request = self.requests.last_mut().expect("the round has a request");
+        request.reply = Reply::Replaced(Vec::new());
     }
 
     /// The kept reply of a round that is done.
@@ -343,6 +356,13 @@ impl Round {
 
     pub fn open_effects(&self) -> usize {
         self.open_effects
+    }
+
+    /// The number of parts that may have had an effect, and whose replies the client lacks.
+    #[cold]
+    pub fn started_effects(&self) -> usize {
+        let open = self.parts.iter().filter(|part| !self.is_written(part.request));
+        open.filter(|part| part.traits.class.has_effect() && part.state != State::Unsent).count()
     }
 
     /// Whether the round begins subscriptions.
@@ -434,22 +454,41 @@ impl Round {
         let Part { request, target, .. } = self.parts[index];
         let Request { reply, parts, pushes, .. } = &self.requests[request];
         let is_relayed = parts.len() == 1 && matches!(reply, Reply::Relayed);
-        if matches!(target, Target::Optional(_))
-            && !matches!(reply, Reply::Info { .. } | Reply::Answers(_) | Reply::EveryNode(_))
-        {
+        if matches!(target, Target::Optional(_)) && !reply.uses_optional_parts() {
             self.note_change(frame);
             self.set(index, State::Skipped);
         } else if request == self.written && is_relayed && pushes.is_empty() {
             out.raw(frame);
             self.set(index, State::Skipped);
             self.written += 1;
-        } else if matches!(reply, Reply::TooLarge(_)) {
-            self.set(index, State::Skipped);
         } else {
-            self.note_change(frame);
-            self.set(index, State::Answered(frame.to_vec()));
+            self.hold_reply(index, frame);
         }
         self.write_replies(out);
+    }
+
+    /// Records a reply that does not go to the client at once.
+    fn hold_reply(&mut self, index: usize, mut frame: &[u8]) {
+        if let Payload::Scoped(scoped) = &mut self.parts[index].payload {
+            let rest;
+            (frame, rest) = scoped.settle(frame);
+            self.extend_last(self.parts[index].traits, rest);
+        }
+        if matches!(self.requests[self.parts[index].request].reply, Reply::Replaced(_)) {
+            return self.set(index, State::Skipped);
+        }
+        self.note_change(frame);
+        self.set(index, State::Answered(frame.to_vec()));
+    }
+
+    /// Adds unsent parts to the last request.
+    fn extend_last(&mut self, traits: Traits, parts: Vec<(Target, Payload)>) {
+        let request = self.requests.len() - 1;
+        self.requests[request].parts.end += parts.len();
+        self.requests[request].missing += parts.len();
+        for part in parts {
+            self.push_part(request, part, traits);
+        }
     }
 
     #[inline]
@@ -572,7 +611,7 @@ impl Round {
     /// Whether the reply to a part is discarded as it arrives.
     pub fn discards(&self, index: usize) -> bool {
         self.is_measuring()
-            || matches!(self.requests[self.parts[index].request].reply, Reply::TooLarge(_))
+            || matches!(self.requests[self.parts[index].request].reply, Reply::Replaced(_))
     }
 
     /// Replaces the reply of the oldest request with an encoded error, which is written once none
@@ -583,7 +622,9 @@ impl Round {
             return false;
         }
         let request = &mut self.requests[self.written];
-        request.reply = Reply::TooLarge(error);
+        if !matches!(request.reply, Reply::Replaced(_)) {
+            request.reply = Reply::Replaced(error);
+        }
         self.held -= std::mem::take(&mut request.held);
         for index in parts {
             match self.parts[index].state {

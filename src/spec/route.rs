@@ -12,6 +12,9 @@ pub enum Route {
     Split(Merge),
     /// On every primary with slots.
     AllShards(Merge),
+    /// Once for each slot, on the primaries that own them at that moment. The handler limits itself
+    /// to its scope.
+    AllSlots(Merge),
     /// On the owners of the shard channels that follow its subcommand.
     ChannelOwners(Merge),
     /// On every primary that answers soon. If none does, the home session's reply counts.
@@ -21,10 +24,10 @@ pub enum Route {
     /// On the first primary or, once that has been unavailable for `gateway-outage-timeout`, on
     /// another node.
     Any,
-    /// On every node that answers soon, including the replicas. In a transaction, like
-    /// [`Route::Any`].
+    /// On every node that answers soon, including the replicas. In a transaction, after the other
+    /// commands.
     EveryNode,
-    /// In the home session. It also opens the link to the first primary, which then knows the ID.
+    /// In the home session. It also opens the links to the primaries, which then know the ID.
     ClientId,
     /// Every node that is not marked FAIL sends the requests of its gateway's clients.
     Monitor,
@@ -40,6 +43,8 @@ pub enum Route {
     /// reply follows that node's earlier messages.
     Ping,
     Reset,
+    /// CLIENT REPLY. The gateway drops the replies itself, because it needs those of the nodes.
+    Reply,
     Info,
     /// On the owner of the cursor's slot.
     Scan,
@@ -72,6 +77,8 @@ pub enum Merge {
     Min,
     /// The distinct elements of all arrays. For a split command: one for each of its keys.
     Elements,
+    /// The elements of all arrays, which share none.
+    Concatenation,
     /// The union of sets.
     Union,
     /// The intersection of sets.

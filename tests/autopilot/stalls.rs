@@ -78,8 +78,10 @@ fn node_closes_its_gateways_connections_where_no_write_runs_twice() {
     assert!(marker.is_closed_after_draining());
     let mut idle = connect("INCR idle => 1");
     let mut in_transaction = connect("MULTI => +OK\nINCR queued => QUEUED");
-    let mut blocked = connect("PING => PONG");
+    let [mut blocked, mut has_written] = [(); 2].map(|()| connect("PING => PONG"));
     send(&mut blocked, "BLPOP list 0\r\nINCR behind\r\n");
+    send(&mut has_written, "INCR ahead\r\nBLPOP list 0\r\nINCR behind\r\n");
+    has_written.check("=> 1");
     // This client never pauses: a part of its next request has always arrived.
     let mut busy = connect("PING => PONG");
     send(&mut busy, "INCR busy\r\nINCR");
@@ -92,9 +94,10 @@ fn node_closes_its_gateways_connections_where_no_write_runs_twice() {
     busy.check("=> 2");
     in_transaction.check("EXEC => 1");
     assert!(in_transaction.is_closed_after_draining());
+    assert_eq!(blocked.read_to_close().expect("a close"), b"");
     connect("RPUSH list element => 1");
-    blocked.check("=> element\n=> 1");
-    assert!(blocked.is_closed_after_draining());
+    has_written.check("=> element\n=> (integer) 1");
+    assert!(has_written.is_closed_after_draining());
 
     let mut acknowledged = 2;
     let mut increment = || {

@@ -137,6 +137,7 @@ impl Filter {
             // `Endpoint::call` takes these to the nodes.
             Route::Refused => command.flags.contains(Flags::ADMIN) && !is_nested,
             Route::AllShards(_)
+            | Route::AllSlots(_)
             | Route::Answering(_)
             | Route::ChannelOwners(_)
             | Route::Scan
@@ -149,6 +150,7 @@ impl Filter {
             | Route::Subscribe
             | Route::Unsubscribe
             | Route::Tracking
+            | Route::Reply
             | Route::Monitor => !is_nested,
             // The oracle has no replica to count.
             Route::Wait | Route::Ignored => false,
@@ -207,15 +209,15 @@ pub fn without_remedies(reply: Value) -> Value {
 
 #[test]
 fn filter_leaves_out_only_what_the_gateway_refuses() {
-    let lines = "SELECT 0,DBSIZE,CLIENT REPLY ON,MULTI,GET a,SELECT 1,KEYS *,SAVE,EXEC,SELECT 2";
+    let lines = "SELECT 0,DBSIZE,MULTI,CLIENT REPLY OFF,GET a,SELECT 1,KEYS *,SAVE,EXEC,SELECT 2";
     let left_out = |tag| {
         let mut filter = Filter { tag, ..Filter::default() };
         let lines = lines.split(',').filter(|it| !filter.offers(&Vec::from_iter(it.split(' '))));
         lines.collect::<Vec<_>>()
     };
-    assert_eq!(left_out(None), ["CLIENT REPLY ON", "SELECT 1", "SAVE"]);
+    assert_eq!(left_out(None), ["CLIENT REPLY OFF", "SELECT 1", "SAVE"]);
     assert_eq!(
         left_out(Some(TAGS[0])),
-        ["CLIENT REPLY ON", "SELECT 1", "KEYS *", "SAVE", "SELECT 2"]
+        ["CLIENT REPLY OFF", "SELECT 1", "KEYS *", "SAVE", "SELECT 2"]
     );
 }

@@ -84,7 +84,6 @@ const CASES: &[(&str, &str)] = &[
     ("SWAPDB 0 1", "swapdb database"),
     ("SELECT 3; SELECT 16; SELECT -1", ""),
     ("SELECT 4", "select database"),
-    ("CLIENT TRACKING on REDIRECT 999999", "client|tracking redirect"),
 ];
 
 fn entries(node: &TestServer) -> Vec<Value> {

@@ -40,7 +40,7 @@ fn needs(command: &Registered) -> Option<Needs> {
         // With an outage timeout, the gateway subscribes on a node once that is available.
         Route::Subscribe | Route::Unsubscribe => Needs::Nothing,
         Route::AllShards(_) if command.spec.container() == "script" => Needs::LiveShards,
-        Route::AllShards(_) => Needs::AllShards,
+        Route::AllShards(_) | Route::AllSlots(_) => Needs::AllShards,
         // The client that these name may be on any node.
         Route::EveryNode if command.spec.name == "client|kill" => Needs::AllShards,
         Route::EveryNode if command.spec.name == "client|unblock" => Needs::LiveShards,
@@ -54,6 +54,7 @@ fn needs(command: &Registered) -> Option<Needs> {
         | Route::Ignored
         | Route::Ping
         | Route::Reset
+        | Route::Reply
         | Route::Info
         | Route::Wait
         | Route::Multi

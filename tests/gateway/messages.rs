@@ -33,7 +33,7 @@ fn subscriber_gets_each_message_and_each_shards_events_once() {
 fn tracking_covers_all_shards_and_moved_slots() {
     let cluster = gateway::primaries(&[]);
     let mut writer = client(&cluster.nodes[0]);
-    writer.check("MSET a 1 b 1 c 1 => +OK\nCLIENT TRACKING on REDIRECT 1 => cluster-single-shard");
+    writer.check("MSET a 1 b 1 c 1 => +OK\nCLIENT TRACKING on REDIRECT 1 => does not exist");
     for (mode, before) in [("", "PING"), ("BCAST", "PING"), ("OPTIN", "CLIENT CACHING yes")] {
         let mut reader = client(&cluster.nodes[1]);
         reader.check(&format!("HELLO 3 => proto\nCLIENT TRACKING on {mode} => +OK"));

@@ -1,5 +1,6 @@
 //! The gateway, on clusters of processes.
 
+mod all_slots;
 mod changes;
 mod clients;
 mod containment;
@@ -13,12 +14,15 @@ mod local_reads;
 mod matrix;
 mod messages;
 mod outages;
+mod redirects;
 mod relay;
 mod renames;
+mod replies;
 mod routing;
 mod splitting;
 mod state;
 mod steps;
+mod stops;
 mod tracking;
 mod transactions;
 mod trunks;

@@ -36,7 +36,7 @@ fn redirect_to_the_own_connection_covers_all_shards() {
         reader.check(&format!("MGET a b c => [\nHELLO {protocol} => proto"));
         let id = reader.run("CLIENT ID").int();
         reader.check(&format!(
-            "CLIENT TRACKING on REDIRECT 1{id} => cluster-single-shard
+            "CLIENT TRACKING on REDIRECT 1{id} => does not exist
             CLIENT TRACKING on REDIRECT {id} BCAST => +OK
             CLIENT GETREDIR => (integer) {id}
             CLIENT TRACKINGINFO => (integer) {id}

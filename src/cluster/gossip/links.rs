@@ -77,8 +77,17 @@ impl Bus {
         let created = cx.now;
         let buffers = LinkBuffers::default();
         let is_outdated = false;
-        let opened =
-            BusLink { direction, node, created, peer_ip, local_ip, is_tls, is_outdated, is_redpoll: false, buffers };
+        let opened = BusLink {
+            direction,
+            node,
+            created,
+            peer_ip,
+            local_ip,
+            is_tls,
+            is_outdated,
+            is_redpoll: false,
+            buffers,
+        };
         self.links.insert(link, opened);
     }
 

@@ -131,7 +131,7 @@ impl Bus {
                 | Extension::Zone(_)
                 | Extension::RedisSecret => {} // see `announcement.rs`
                 Extension::Replid(_) | Extension::Floor { .. } => {} // see `floors.rs`
-                Extension::Release(_) => {} // see `releases.rs`
+                Extension::Release(_) => {}                          // see `releases.rs`
             }
         }
         let primary = header.primary.and_then(|id| cx.table.get(id));

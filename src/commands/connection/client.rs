@@ -177,7 +177,7 @@ pub const CLIENT_REPLY: Command = Command::new(
                 Arg::pure_token("skip", "SKIP"),
             ],
         )],
-        gateway: Some(Route::Refused),
+        gateway: Some(Route::Reply),
         ..CommandSpec::BASE
     },
     client_reply,

@@ -5,7 +5,7 @@ mod describe;
 mod filter;
 mod others;
 mod session;
-mod tracking;
+pub mod tracking;
 
 pub(crate) use describe::describe;
 pub(super) use session::is_printable_token;

@@ -10,6 +10,15 @@ use crate::state::clients::tracking::TrackingOptions;
 /// The flags of all tracking subcommands.
 const FLAGS: Flags = Flags::NO_SCRIPT.union(Flags::LOADING).union(Flags::STALE);
 
+/// The option with which a gateway's router replaces REDIRECT to a client of any gateway.
+pub const RELAY: &[u8] = b"GATEWAY-REDIRECT";
+/// The router's option for a broadcast that should have begun earlier.
+pub const AFTER_GAP: &[u8] = b"GATEWAY-GAP";
+pub const NO_TARGET: CmdError =
+    CmdError::text("ERR The client ID you want redirect to does not exist");
+const SECOND_TARGET: CmdError =
+    CmdError::text("ERR A client can only redirect to a single other client");
+
 pub const CLIENT_TRACKING: Command = Command::new(
     CommandSpec {
         name: "client|tracking",
@@ -41,13 +50,20 @@ pub const CLIENT_TRACKING: Command = Command::new(
 
 fn client_tracking(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let status = args.bytes()?.to_ascii_uppercase();
-    let mut options =
-        TrackingOptions { flags: ClientFlags::empty(), redirect: 0, prefixes: Vec::new() };
+    let mut options = TrackingOptions::default();
+    let is_gateway = cx.client.flags.contains(ClientFlags::GATEWAY);
     while let Some(arg) = args.token() {
         match arg.upper() {
+            b"REDIRECT" if args.left() > 0 && options.redirect != 0 => return Err(SECOND_TARGET),
             b"REDIRECT" if args.left() > 0 => {
-                options.redirect = redirect(cx, args, options.redirect)?
+                let id = u64::try_from(args.int()?).unwrap_or(0);
+                options.redirect = cx.server.clients.named(id).ok_or(NO_TARGET)?.id;
             }
+            RELAY if is_gateway => {
+                options.redirect = args.int()?.unsigned_abs();
+                options.is_relayed = true;
+            }
+            AFTER_GAP if is_gateway => options.ends_gap = true,
             b"PREFIX" if args.left() > 0 => options.prefixes.push(args.bytes()?.into()),
             b"BCAST" => options.flags |= ClientFlags::BROADCAST,
             b"OPTIN" => options.flags |= ClientFlags::OPT_IN,
@@ -76,15 +92,6 @@ fn client_tracking(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         _ => return Err(CmdError::Syntax),
     }
     Ok(Reply::Ok)
-}
-
-fn redirect(cx: &Ctx<'_>, args: &mut Args<'_>, before: u64) -> CmdResult<u64> {
-    if before != 0 {
-        return Err(CmdError::text("ERR A client can only redirect to a single other client"));
-    }
-    let id = u64::try_from(args.int()?).unwrap_or(0);
-    let known = cx.server.clients.named(id).map(|target| target.id);
-    known.ok_or(CmdError::text("ERR The client ID you want redirect to does not exist"))
 }
 
 /// Checks that the options are valid and compatible with the connection's current tracking mode.

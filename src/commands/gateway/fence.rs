@@ -84,11 +84,13 @@ fn obstacle(cx: &Ctx<'_>, asked: AdmissionRequest<'_>, has_keys: bool) -> Option
         Route::EveryNode | Route::ClientId => None,
         _ if cx.conditions.contains(Condition::REPLICA) => Some(NOT_PRIMARY),
         Route::Wait => None,
+        // A scope is routed by its first slot.
+        Route::AllSlots(_) if cx.client.narrowing.is_some() && view.state == State::Ok => None,
         _ if !view.has_slots() => Some(NOT_PRIMARY),
-        // A migration's target refuses the first attempt of a write such as FLUSHALL. The source
-        // must flush first, or it would send old keys to the flushed target. The gateway retries
-        // after all shards have replied.
-        Route::AllShards(_) if is_first_write && view.is_importing_keys() => Some(MIGRATING),
+        // Without a scope, as from a gateway beside `Release::V0_7`, a migration's target refuses
+        // the first attempt of a write such as FLUSHALL. The source must flush first, or it would
+        // send old keys to the flushed target. The gateway retries after all shards have replied.
+        Route::AllSlots(_) if is_first_write && view.is_importing_keys() => Some(MIGRATING),
         _ if needs_no_data => None,
         _ => (view.state != State::Ok && asked.flags.intersects(USES_DATA)).then_some(DOWN),
     }

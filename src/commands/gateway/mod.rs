@@ -7,6 +7,7 @@ pub mod local_reads;
 pub mod peer;
 pub mod rename;
 pub mod scan;
+pub mod scope;
 pub mod sharding;
 pub(super) mod topology;
 
@@ -26,6 +27,7 @@ pub const COMMANDS: &[&Command] = &[
     &peer::NARROW,
     &peer::ACKS,
     &peer::MONITOR,
+    &peer::TARGET,
     &peer::TRUNK,
     &peer::REVOKE,
     &rename::ROOM,
@@ -98,6 +100,7 @@ pub fn check_nested(command: &Registered) -> CmdResult<()> {
         Route::Refused => return Err(not_offered(command)),
         Route::Session
         | Route::Ignored
+        | Route::Reply
         | Route::Monitor
         | Route::Subscribe
         | Route::Unsubscribe

@@ -16,6 +16,7 @@ use crate::commands::{Args, Command, Ctx, Reply, parse_database};
 use crate::resp::Proto;
 use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group, Plan};
 use crate::state::clients::client::{Narrowing, Peer};
+use crate::state::clients::tracking;
 use crate::state::{Client, ClientFlags, Server};
 
 pub(in crate::commands) const NOT_PROVED: CmdError = CmdError::text(
@@ -314,12 +315,13 @@ pub const SCRIPT: Command = Command::new(
 pub const NARROW: Command = Command::new(
     CommandSpec {
         name: "peer|narrow",
-        summary: "Shorten the replies to a gateway's SINTER, until the next PEER NARROW",
+        summary: "Limit a gateway's SINTER or command on all keys, until the next PEER NARROW",
         complexity: "O(N) where N is the number of members",
         arity: Arity::AtLeast(2),
         args: &[
             Arg::int("size").token("SIZE").optional(),
             Arg::string("member").token("AMONG").multiple().optional(),
+            Arg::string("scope").token("SCOPE").optional(),
         ],
         ..INTERNAL
     },
@@ -336,6 +338,8 @@ fn narrow(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     } else if args.take_word("SIZE") && args.left() == 1 {
         let size = usize::try_from(args.int()?).map_err(|_| CmdError::Syntax)?;
         cx.client.narrowing = Some(Box::new(Narrowing::Size(size)));
+    } else if args.take_word("SCOPE") && args.left() == 1 {
+        cx.client.narrowing = Some(Box::new(Narrowing::Scope(args.bytes()?.into())));
     } else if args.request().len() > 2 {
         return Err(CmdError::Syntax);
     }
@@ -375,6 +379,27 @@ pub const MONITOR: Command = Command::new(
         Ok(Reply::Ok)
     },
 );
+
+pub const TARGET: Command = Command::new(
+    CommandSpec {
+        name: "peer|target",
+        summary: "Tell a client of this node's gateway that it gets redirected invalidations",
+        arity: Arity::Exact(3),
+        args: &[Arg::int("client-id")],
+        ..INTERNAL
+    },
+    |cx, args| {
+        check_session(cx)?;
+        let id = args.int()?.unsigned_abs();
+        let is_found = tracking::notify_target(&cx.server.clients, id);
+        cx.out.raw(if is_found { TARGET_FOUND } else { TARGET_MISSING });
+        Ok(Reply::Written)
+    },
+);
+
+/// The replies to PEER TARGET. Most nodes lack the client, so that is no error.
+pub const TARGET_FOUND: &[u8] = b"+FOUND\r\n";
+pub const TARGET_MISSING: &[u8] = b"+MISSING\r\n";
 
 fn check_session(cx: &mut Ctx<'_>) -> CmdResult<()> {
     // The command only prepares a client's request, which must count once.

@@ -51,7 +51,9 @@ pub fn needs_all_shards(command: &Registered) -> Option<CmdError> {
     let is_needed = match command.route {
         // Monitoring tools read and reset logs in one transaction. They then see one shard's.
         Route::AllShards(_) | Route::Answering(_) => !command.flags.contains(Flags::ADMIN),
-        Route::ChannelOwners(_) | Route::Scan | Route::Info | Route::Wait => true,
+        Route::AllSlots(_) | Route::ChannelOwners(_) | Route::Scan | Route::Info | Route::Wait => {
+            true
+        }
         _ => false,
     };
     let reason = "it would see only one shard. Send it by itself, or use a cluster with \

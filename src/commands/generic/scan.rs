@@ -1,6 +1,7 @@
 //! Keyspace iteration: KEYS, SCAN and RANDOMKEY.
 
 use crate::base::{Slot, glob};
+use crate::commands::gateway::scope::{self, OpenSlots};
 use crate::commands::scan::{Extra, Options, Page, read_cursor};
 use crate::commands::{Args, Command, Ctx, Reply, gateway, observers};
 use crate::keyspace::EntryRef;
@@ -26,6 +27,7 @@ pub const KEYS: Command = Command::new(
         args: &[Arg::new("pattern", ArgKind::Pattern)],
         tips: &["request_policy:all_shards", "nondeterministic_output_order"],
         plan: Plan::AllSlots,
+        gateway: Some(Route::AllSlots(Merge::Elements)),
         differs: "A pattern with a hash tag before its first wildcard, such as `{user:7}:*`, \
                   searches only that slot, even on a standalone node. The pattern `**` matches an \
                   empty key name, as `*` does.",
@@ -43,23 +45,29 @@ fn keys(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     if only_slot.is_none() && cx.retries_exclusively() {
         return Ok(Reply::Written);
     }
-    let mark = cx.out.begin_deferred();
     let pattern = glob::Pattern::new(pattern);
-    let mut found = 0;
-    let out = &mut *cx.out;
-    let show = |entry: EntryRef<'_>| {
-        if pattern.matches(entry.key()) {
-            out.bulk(entry.key());
-            found += 1;
+    scope::serve(cx, OpenSlots::Wait, |cx, served| {
+        let mark = cx.out.begin_deferred();
+        let mut found = 0;
+        let out = &mut *cx.out;
+        let mut show = |entry: EntryRef<'_>| {
+            if pattern.matches(entry.key()) {
+                out.bulk(entry.key());
+                found += 1;
+            }
+        };
+        let served = served.filter(|served| cx.db.has_keys_outside(served));
+        let slots = cx.db.all_slots(args.plan())?;
+        match (only_slot, served) {
+            (Some(slot), _) => slots.scan_slot(slot, usize::MAX, show),
+            (None, Some(served)) => {
+                served.iter().for_each(|slot| slots.scan_slot(slot, usize::MAX, &mut show));
+            }
+            (None, None) => slots.each_key(show),
         }
-    };
-    let slots = cx.db.all_slots(args.plan())?;
-    match only_slot {
-        Some(slot) => slots.scan_slot(slot, usize::MAX, show),
-        None => slots.each_key(show),
-    }
-    cx.out.end_array(mark, found);
-    Ok(Reply::Written)
+        cx.out.end_array(mark, found);
+        Ok(Reply::Written)
+    })
 }
 
 pub const SCAN: Command = Command::new(
@@ -129,7 +137,7 @@ pub const RANDOMKEY: Command = Command::new(
         flags: Flags::READONLY,
         tips: &["request_policy:all_shards", "response_policy:special", "nondeterministic_output"],
         plan: Plan::AllSlots,
-        gateway: Some(Route::AllShards(Merge::Any)),
+        gateway: Some(Route::AllSlots(Merge::Any)),
         ..CommandSpec::BASE
     },
     randomkey,
@@ -141,13 +149,23 @@ fn randomkey(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     }
     let server = cx.server;
     let expired = |place, key: &[u8]| observers::removed(server, place, key, Event::EXPIRED);
-    let Some(key) = cx.db.all_slots(args.plan())?.random_key(cx.rng, expired) else {
-        // Confirm under the exclusive lock that the database is empty: the only key may have been
-        // renamed into a slot that the search had already passed.
-        return Ok(if cx.retries_exclusively() { Reply::Written } else { Reply::Nil });
-    };
-    cx.out.bulk(&key);
-    Ok(Reply::Written)
+    scope::serve(cx, OpenSlots::SourceFirst, |cx, served| {
+        let mut slots = cx.db.all_slots(args.plan())?;
+        let mut key = slots.random_key(cx.rng, expired);
+        // A slot that has just left keeps its keys for a while.
+        if let Some(served) = served
+            && key.as_ref().is_some_and(|key| !served.contains(Slot::of(key)))
+        {
+            key = slots.key_among(served, cx.rng);
+        }
+        let Some(key) = key else {
+            // Confirm under the exclusive lock that the database is empty: the only key may have
+            // been renamed into a slot that the search had already passed.
+            return Ok(if cx.retries_exclusively() { Reply::Written } else { Reply::Nil });
+        };
+        cx.out.bulk(&key);
+        Ok(Reply::Written)
+    })
 }
 
 #[cfg(test)]

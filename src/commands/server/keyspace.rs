@@ -2,11 +2,12 @@
 
 use std::sync::atomic::Ordering;
 
+use crate::commands::gateway::scope::{self, OpenSlots};
 use crate::commands::{Args, CallContext, Command, Ctx, Reply};
 use crate::keyspace::Reservations;
 use crate::spec::{
-    Arg, Arity, Categories, CmdError, CmdResult, CommandSpec, DatabaseUse, Flags, Group, Plan,
-    Route,
+    Arg, Arity, Categories, CmdError, CmdResult, CommandSpec, DatabaseUse, Flags, Group, Merge,
+    Plan, Route,
 };
 use crate::state::conditions::Condition;
 use crate::state::control::SnapshotRequest;
@@ -25,6 +26,7 @@ pub const DBSIZE: Command = Command::new(
         categories: Some(Categories::KEYSPACE),
         tips: &["request_policy:all_shards", "response_policy:agg_sum"],
         plan: Plan::Batch,
+        gateway: Some(Route::AllSlots(Merge::Sum)),
         differs: "It counts while other commands run, so it may include a new key and miss one \
                   that was created just before. An exact count would have to stop all workers.",
         ..CommandSpec::BASE
@@ -37,7 +39,17 @@ fn dbsize(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> CmdResult<Reply> {
     if cx.waits_for_reservation(Reservations::on_keyspace) {
         return Ok(Reply::Written);
     }
-    Ok(Reply::Int(cx.db.size(cx.client.db) as i64))
+    scope::serve(cx, OpenSlots::Wait, |cx, slots| {
+        let size = cx.db.size(cx.client.db);
+        let Some(slots) = slots.filter(|slots| cx.db.has_keys_outside(slots)) else {
+            return Ok(Reply::Int(size as i64));
+        };
+        if cx.retries_exclusively() {
+            return Ok(Reply::Written);
+        }
+        let all = cx.db.all_slots(Plan::Exclusive)?;
+        Ok(Reply::Int(slots.iter().map(|slot| all.slot_len(slot)).sum::<usize>() as i64))
+    })
 }
 
 pub const FLUSHDB: Command = Command::new(
@@ -64,6 +76,7 @@ pub const FLUSHDB: Command = Command::new(
             ("6.2.0", "Added the `SYNC` flushing mode modifier."),
         ],
         plan: Plan::Exclusive,
+        gateway: Some(Route::AllSlots(Merge::Any)),
         differs: "Even with SYNC, a background thread frees most of the memory, so `used_memory` \
                   falls shortly after the reply.",
         ..CommandSpec::BASE
@@ -73,10 +86,12 @@ pub const FLUSHDB: Command = Command::new(
 
 fn flushdb(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     read_mode(args)?;
-    cx.invalidate_all();
-    let keys = flush(cx, cx.client.db);
-    log_flush(cx, "FLUSHDB", Some(cx.client.db), keys);
-    Ok(Reply::Ok)
+    scope::serve(cx, OpenSlots::SourceFirst, |cx, _| {
+        cx.invalidate_all();
+        let keys = flush(cx, cx.client.db);
+        log_flush(cx, "FLUSHDB", Some(cx.client.db), keys);
+        Ok(Reply::Ok)
+    })
 }
 
 pub const FLUSHALL: Command = Command::new(
@@ -104,6 +119,7 @@ pub const FLUSHALL: Command = Command::new(
         ],
         plan: Plan::Exclusive,
         databases: DatabaseUse::All,
+        gateway: Some(Route::AllSlots(Merge::Any)),
         differs: "Even with SYNC, a background thread frees most of the memory, so `used_memory` \
                   falls shortly after the reply. It does not abort a running full sync or AOF \
                   rewrite, and may then save the empty snapshot only after its reply.",
@@ -114,11 +130,13 @@ pub const FLUSHALL: Command = Command::new(
 
 fn flushall(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     read_mode(args)?;
-    cx.invalidate_all();
-    let keys = (0..cx.db.keyspace().databases()).map(|db| flush(cx, db as u8)).sum();
-    log_flush(cx, "FLUSHALL", None, keys);
-    cx.server.persistence.flushes.fetch_add(1, Ordering::Relaxed);
-    save_emptiness(cx)
+    scope::serve(cx, OpenSlots::SourceFirst, |cx, _| {
+        cx.invalidate_all();
+        let keys = (0..cx.db.keyspace().databases()).map(|db| flush(cx, db as u8)).sum();
+        log_flush(cx, "FLUSHALL", None, keys);
+        cx.server.persistence.flushes.fetch_add(1, Ordering::Relaxed);
+        save_emptiness(cx)
+    })
 }
 
 /// Cancels a running BGSAVE and, with save points, saves the empty dataset. The reply waits for

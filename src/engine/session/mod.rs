@@ -2,6 +2,7 @@
 //!
 //! [`super::turn`] runs a session's requests.
 
+mod cancel;
 mod feed;
 mod mail;
 mod placeholders;
@@ -266,6 +267,6 @@ impl Session {
         server.pubsub.leave(&mut self.client.subscriptions, &self.client.shared);
         server.monitors.remove(self.client.shared.id);
         server.gateway_monitors.remove(self.client.shared.id);
-        server.tracking.stop(&mut self.client);
+        server.tracking.stop(&server.clients, &mut self.client);
     }
 }

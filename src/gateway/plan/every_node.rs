@@ -38,13 +38,13 @@ impl Planner<'_, '_> {
         }
     }
 
-    /// Plans CLIENT ID. On a single shard, another connection may then redirect its invalidations
-    /// to this one, which needs a link to the primary.
+    /// Plans CLIENT ID. Another connection may then redirect its invalidations to this one. If the
+    /// links to the primaries exist by then, the client need not drop its cache for their start.
     pub(super) fn client_id(&mut self, call: &Call<'_>) -> Planned {
-        let first = self.layout.first().map(|node| node.id);
-        let link = first.filter(|&id| id != self.layout.view.my_id());
-        let probe = link.map(|id| (Target::Optional(id), Payload::probe()));
-        let parts = probe.into_iter().chain([(Target::Home, Payload::Request(call.index))]);
+        let layout = self.layout;
+        let others = layout.live.iter().filter(|primary| primary.0 != layout.view.my_id());
+        let probes = others.map(|primary| (Target::Optional(primary.0), Payload::probe()));
+        let parts = probes.chain([(Target::Home, Payload::Request(call.index))]);
         self.add((Kind::Alone, call.nature()), Reply::Relayed, parts)
     }
 

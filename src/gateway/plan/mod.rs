@@ -2,9 +2,11 @@
 //!
 //! Whether a request is allowed depends on `cluster-single-shard`, and never on the layout.
 
+mod all_shards;
 mod every_node;
 mod info;
 mod keys;
+mod replies;
 mod scripts;
 mod sharding;
 mod steps;
@@ -14,8 +16,9 @@ mod transaction;
 mod watch;
 
 use self::info::Freshness;
+use self::replies::Replies;
 use self::transaction::Transaction;
-use self::watch::Watch;
+use self::watch::{FailedWatch, Watch};
 use super::effect::Effect;
 use super::link::Remote;
 use super::outcome::Class;
@@ -23,7 +26,7 @@ use super::reply::{Answers, Reply};
 use super::round::{Kind, Payload, Round, Target, Traits};
 use super::steps::{Steps, Verdict};
 use super::subscriptions::Wanted;
-use super::tracking::{Mode, Options, Recipient};
+use super::tracking::{Mode, Options, Recipient, Search};
 use super::wait_limit::WaitLimit;
 use super::{Context, Layout};
 use crate::base::number::parse_i64;
@@ -49,6 +52,8 @@ const HAS_EFFECTS: Flags = Flags::WRITE.union(Flags::MAY_REPLICATE).union(Flags:
 pub(super) struct Modes {
     transaction: Option<Box<Transaction>>,
     pub watch: Option<Watch>,
+    /// A WATCH has failed for a reason that one server does not have, so the next EXEC must fail.
+    failed_watch: Option<FailedWatch>,
     /// The watched keys, which are outdated while `watch` is `None`.
     watched: Option<Box<KeySpan>>,
     /// `None` while tracking is off.
@@ -60,6 +65,9 @@ pub(super) struct Modes {
     /// The client is a RESP2 subscriber that has redirected invalidations to itself. Its links use
     /// RESP3, because a RESP2 session would need a redirect and a subscription on its own node.
     pub translates_pushes: bool,
+    /// The result of the search for the connection to which the next request redirects.
+    pub search: Option<Search>,
+    pub replies: Replies,
     /// The client has run MONITOR.
     pub is_monitor: bool,
     /// CLIENT CACHING applies to the next request.
@@ -242,26 +250,20 @@ impl<'p> Planner<'p, '_> {
             Route::AllShards(merge) if spec.container() == "script" => {
                 self.manage_scripts(call, merge)
             }
-            Route::AllShards(merge) if self.is_sharded() => {
-                if let Some(planned) = self.plan_keys(call) {
-                    return Ok(planned);
-                }
-                // Start at a random shard, because RANDOMKEY returns the first non-nil reply.
-                let mut shards = shards(&self.layout.primaries);
-                let start = self.cx.rng.index(shards.len());
-                shards.rotate_left(start);
-                if self.round.admits(Kind::Alone) {
-                    self.round.changes_nodes = spec.changes_each_node();
-                }
-                self.fan_out(call, Kind::Alone, Reply::Merged(merge), shards)
+            Route::AllShards(merge) if self.is_sharded() => self.ask_all_shards(call, merge),
+            Route::AllSlots(merge) if self.is_sharded() => {
+                self.plan_keys(call).unwrap_or_else(|| self.cover_all_slots(call, merge))
             }
             Route::ChannelOwners(merge) => self.ask_channel_owners(call, merge),
             Route::Answering(merge) => self.ask_primaries(call, merge),
             Route::EveryNode => self.ask_every_node(call),
             Route::Monitor => self.monitor(call),
-            Route::First | Route::Any | Route::AllShards(_) | Route::Keys | Route::Split(_) => {
-                self.relay(call, Kind::First, self.target_without_slot(call))
-            }
+            Route::First
+            | Route::Any
+            | Route::AllShards(_)
+            | Route::AllSlots(_)
+            | Route::Keys
+            | Route::Split(_) => self.relay(call, Kind::First, self.target_without_slot(call)),
             Route::ClientId => self.client_id(call),
             Route::Ping => match (self.nodes_with)(Remote::is_subscribed).first() {
                 Some(&node) if !(self.modes.translates_pushes || self.restores_subscriptions()) => {
@@ -271,7 +273,8 @@ impl<'p> Planner<'p, '_> {
             },
             Route::Home => self.relay(call, Kind::Home, Target::Home),
             Route::Session => self.relay_with(call, session_effect(call), Target::Home),
-            Route::Reset => self.relay_with(call, Effect::Reset, Target::Home),
+            Route::Reset => self.reset(call),
+            Route::Reply => self.client_reply(call)?,
             Route::Ignored => self.reply(OK),
             Route::Info => self.info(call),
             Route::Scan => {
@@ -290,6 +293,15 @@ impl<'p> Planner<'p, '_> {
             Route::TrackingState => self.tracking_state(call),
             Route::Caching => self.caching(call),
         })
+    }
+
+    /// Plans RESET, whose own reply is sent even after CLIENT REPLY OFF.
+    fn reset(&mut self, call: &Call<'_>) -> Planned {
+        let planned = self.relay_with(call, Effect::Reset, Target::Home);
+        if planned == Planned::Added && self.modes.replies == Replies::Off {
+            self.modes.replies = Replies::On;
+        }
+        planned
     }
 
     fn restores_subscriptions(&self) -> bool {
@@ -376,6 +388,7 @@ impl<'p> Planner<'p, '_> {
             stats.by_command[call.command.index].rejected.add(1);
         }
         self.modes.verdict = None;
+        self.modes.search = None;
         let error = self.abort_transaction(call, error);
         self.fail(&error)
     }
@@ -446,6 +459,12 @@ impl Modes {
             && self.subscriptions.as_ref().is_some_and(|it| it.is_shared)
     }
 
+    /// Whether the next request has been planned before.
+    #[inline]
+    pub fn plans_again(&self) -> bool {
+        self.verdict.is_some() || self.search.is_some()
+    }
+
     pub fn tracking_mode(&self) -> Mode {
         self.tracking.as_ref().map_or(Mode::Off, |options| options.mode)
     }
@@ -500,9 +519,13 @@ mod tests {
             None => true,
             Some(Route::Any) if command.flags.contains(Flags::WRITE) => true,
             Some(Route::Split(_)) => !matches!(command.key_range, Some((1, ..0, _))),
-            Some(Route::First | Route::Any | Route::AllShards(_) | Route::Answering(_)) => {
-                command.has_keys
-            }
+            Some(
+                Route::First
+                | Route::Any
+                | Route::AllShards(_)
+                | Route::AllSlots(_)
+                | Route::Answering(_),
+            ) => command.has_keys,
             Some(_) => false,
         });
         let names: Vec<_> = lacking.map(|command| command.spec.name).collect();

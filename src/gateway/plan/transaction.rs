@@ -10,12 +10,14 @@ use std::sync::Arc;
 use super::keys::Pieces;
 use super::{Call, Modes, Nature, OK, Planned, Planner, may_write, session_effect};
 use crate::base::Slot;
+use crate::commands::Registered;
 use crate::commands::gateway::sharding::needs_all_shards;
 use crate::commands::gateway::{CROSS_SLOT, check_nested, is_script_flush};
 use crate::gateway::effect::Effect;
 use crate::gateway::outcome::Class;
 use crate::gateway::reply::{Element, Reply, SplitElement};
 use crate::gateway::round::{Block, Kind, Payload, Target};
+use crate::gateway::steps::{Epilogue, Steps};
 use crate::spec::{CmdError, CmdResult, Flags, Group, Route};
 use crate::state::metrics::incompatible::{Conflict, KeySpan, Reason};
 
@@ -59,6 +61,10 @@ pub(super) struct Transaction {
     reason: Option<CmdError>,
     /// The effect of a SELECT that it has refused. Its EXEC counts as that SELECT.
     select: Option<Effect>,
+    /// It has refused another change of the connection's state, on which a library may rely.
+    closes: bool,
+    /// Its commands for every node, which run after the others.
+    epilogue: Epilogue,
 }
 
 impl Transaction {
@@ -78,6 +84,8 @@ impl Transaction {
             has_failed: false,
             reason: None,
             select: None,
+            closes: false,
+            epilogue: Epilogue::default(),
         };
         transaction.begin_block();
         transaction
@@ -163,6 +171,11 @@ impl Transaction {
         Conflict { command: "multi", call: Some(own.command), keys, ..own }
     }
 
+    /// The number of its commands.
+    fn len(&self) -> usize {
+        self.elements.len() + self.epilogue.len()
+    }
+
     fn is_split(&self) -> bool {
         self.blocks.len() > 1
     }
@@ -190,18 +203,19 @@ impl Modes {
     /// The number of commands that the open transaction has queued, if there is one.
     #[inline]
     pub fn queued(&self) -> Option<usize> {
-        self.transaction.as_ref().map(|it| it.elements.len())
+        self.transaction.as_ref().map(|it| it.len())
     }
 
     /// Frees the commands of the open transaction, and makes its EXEC fail for this reason. Returns
     /// whether it had any.
     pub fn free_transaction(&mut self, reason: &CmdError) -> bool {
-        let Some(transaction) = self.transaction.as_mut().filter(|it| !it.elements.is_empty())
-        else {
+        let Some(transaction) = self.transaction.as_mut().filter(|it| it.len() > 0) else {
             return false;
         };
-        let (select, reason) = (transaction.select, Some(reason.clone()));
-        **transaction = Transaction { has_failed: true, reason, select, ..Transaction::new() };
+        let Transaction { select, closes, .. } = **transaction;
+        let reason = Some(reason.clone());
+        **transaction =
+            Transaction { has_failed: true, reason, select, closes, ..Transaction::new() };
         true
     }
 
@@ -229,7 +243,14 @@ impl Planner<'_, '_> {
     #[inline(never)]
     pub(super) fn queue(&mut self, call: &Call<'_>) -> CmdResult<Planned> {
         let command = call.command;
-        check_nested(command)?;
+        let transaction = self.modes.transaction.as_mut().expect("a transaction is open");
+        check_nested(command).inspect_err(|_| transaction.closes |= changes_connection(command))?;
+        if command.route == Route::EveryNode {
+            if !transaction.has_failed {
+                transaction.bytes += transaction.epilogue.push(transaction.len(), call.request);
+            }
+            return Ok(self.confirm_queued());
+        }
         let keys = call.keys();
         let splits = keys.spans_slots() && self.cx.settings.gateway_split_transactions;
         let (slot, pieces) = match command.route {
@@ -257,11 +278,15 @@ impl Planner<'_, '_> {
             transaction.flags |= command.flags;
             transaction.has_only_reads &= Class::of(command) == Class::Read;
             transaction.flushes_scripts |= is_script_flush(command);
-            if transaction.bytes as u64 > self.cx.settings.client_query_buffer_limit {
-                return Ok(Planned::Fatal);
-            }
         }
-        Ok(self.reply(b"+QUEUED\r\n"))
+        Ok(self.confirm_queued())
+    }
+
+    fn confirm_queued(&mut self) -> Planned {
+        match self.modes.queued_bytes() as u64 > self.cx.settings.client_query_buffer_limit {
+            true => Planned::Fatal,
+            false => self.reply(b"+QUEUED\r\n"),
+        }
     }
 
     /// Checks that several shards allow a command with these keys in the open transaction. A
@@ -279,10 +304,11 @@ impl Planner<'_, '_> {
     }
 
     pub(super) fn exec(&mut self) -> Planned {
-        let Some(transaction) = self.modes.transaction.take() else {
+        let Some(mut transaction) = self.modes.transaction.take() else {
             return self.fail(&CmdError::text("ERR EXEC without MULTI"));
         };
-        if transaction.select.is_some_and(|effect| !self.round.admits_effect(effect)) {
+        let effect = transaction.closes.then_some(Effect::Close).or(transaction.select);
+        if effect.is_some_and(|effect| !self.round.admits_effect(effect)) {
             self.modes.transaction = Some(transaction);
             return Planned::Later;
         }
@@ -292,15 +318,18 @@ impl Planner<'_, '_> {
             self.cx.client.refuse_select(number, self.cx.settings);
         }
         if transaction.has_failed {
-            self.modes.watch = None;
+            self.modes.end_watch();
             return self
                 .fail(&transaction.reason.as_ref().map_or(CmdError::ExecAbort, CmdError::of_exec));
+        }
+        if let Some(failed) = self.modes.failed_watch {
+            return self.abort_after(failed);
         }
         let watch = self.modes.watch;
         let flags = transaction.flags;
         let kind = match watch {
             Some(_) => Kind::Alone,
-            None if transaction.flushes_scripts => Kind::Alone,
+            None if transaction.flushes_scripts || transaction.epilogue.len() > 0 => Kind::Alone,
             None if transaction.by_slot.is_empty() => Kind::First,
             None if flags.contains(Flags::PUBSUB) => Kind::Alone,
             None => Kind::Slots,
@@ -318,9 +347,15 @@ impl Planner<'_, '_> {
         let without_slot = transaction.without_slot;
         let owner_of = |slot: Option<Slot>| slot.map_or(without_slot, Target::Slot);
         let target = |slot| watch.map_or(Some(owner_of(slot)), |it| it.node.map(Target::Node));
+        let epilogue = std::mem::take(&mut transaction.epilogue);
         let (reply, blocks) = transaction.finish();
         let parts = blocks.filter_map(|(slot, payload)| Some((target(slot)?, payload)));
-        self.add((kind, Nature { flags, class }), reply, parts.chain(flushes))
+        let planned = self.add((kind, Nature { flags, class }), reply, parts.chain(flushes));
+        if epilogue.len() > 0 {
+            self.modes.steps = Some(Box::new(Steps::Epilogue(epilogue)));
+            self.round.keep_last_reply();
+        }
+        planned
     }
 
     pub(super) fn discard(&mut self) -> Planned {
@@ -345,8 +380,20 @@ impl Planner<'_, '_> {
             return error;
         }
         if self.modes.transaction.take().is_some() {
-            self.modes.watch = None;
+            self.modes.end_watch();
         }
         error.of_exec()
+    }
+}
+
+/// Whether a command changes what its connection's later requests do or get: their user, protocol,
+/// replies, messages or invalidations.
+fn changes_connection(command: &Registered) -> bool {
+    match command.route {
+        Route::Session => command.flags.contains(Flags::NO_AUTH),
+        Route::Reply | Route::Monitor | Route::Subscribe | Route::Unsubscribe | Route::Tracking => {
+            true
+        }
+        _ => false,
     }
 }

@@ -107,6 +107,10 @@ impl<T: Transport> Router<T> {
         self.links.position(node).unwrap_or_else(|| {
             let mut link = Link::new(node, now);
             self.lost_trunks.get(&node).into_iter().for_each(|trunks| link.revoke(trunks));
+            // The link's first request may block.
+            if self.redirect_target.is_some() {
+                link.probe();
+            }
             self.links.push(link)
         })
     }

@@ -137,6 +137,10 @@ impl<T: Transport> Router<T> {
     /// Removes a link, except the home session's, and forgets the client's state on its node.
     /// Closes the connection if the client cannot do without that state.
     pub(super) fn drop_link(&mut self, at: usize, closure: Closure) {
+        self.report_to_target(at);
+        if self.has_target_on(self.links[at].node) {
+            self.lose_redirect_target();
+        }
         let link = self.links.unmarked(at);
         let remote = std::mem::take(&mut link.remote);
         // The home session keeps its subscriptions until a restoration ends them.
@@ -172,7 +176,8 @@ impl<T: Transport> Router<T> {
         let link = &self.links[at];
         let is_replica = !self.layout.is_primary(link.node)
             && self.layout.node(link.node).is_none_or(|node| node.is_replica);
-        let is_useless = (is_replica && !link.remote.monitors) || link.is_rejected();
+        let is_needed = || link.remote.monitors || self.has_target_on(link.node);
+        let is_useless = (is_replica && !is_needed()) || link.is_rejected();
         if is_useless && !(link.has_parts() || link.has_late_write()) {
             self.drop_link(at, Closure::PrimaryChanged);
         }

@@ -3,6 +3,7 @@
 //! Its driver feeds it the client's bytes, the nodes' bytes and new layouts, calls
 //! [`Router::advance`], and sends what is in [`Router::out`] and in each changed link's output.
 
+mod closing;
 mod dispatch;
 mod local_reads;
 mod losses;
@@ -10,6 +11,7 @@ mod measure;
 mod moves;
 mod outcomes;
 mod receive;
+mod redirects;
 mod restore;
 mod steps;
 mod stream;
@@ -22,7 +24,9 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+pub(crate) use self::closing::{CANCEL_WAIT, Closure, Next};
 pub(crate) use self::losses::LinkFailure;
+use self::redirects::RedirectTarget;
 use self::restore::Restoration;
 use self::stream::{Stream, UNLIMITED};
 use super::effect::Effect;
@@ -45,38 +49,6 @@ const ROUND_BYTES_MAX: u64 = 1 << 20;
 /// Once a round holds this many bytes that it cannot send yet, it takes only the replies that its
 /// oldest request needs. The others wait on their nodes.
 pub(super) const HELD_MAX: usize = 64 * 1024;
-
-/// The reason why the router closes its connection.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Closure {
-    /// A node would have closed it too, for example after QUIT or a protocol error.
-    Ordinary,
-    /// A link with unanswered requests, subscriptions or tracking was lost.
-    LostLink,
-    /// The subscriptions or the tracking no longer cover the right nodes.
-    PrimaryChanged,
-    /// A subscriber that has stayed open during a gap in its messages must now subscribe again.
-    MissedMessages,
-    /// For `gateway-timeout`, it could not use a primary that is not marked FAIL.
-    CutOff,
-    /// The gateway's node is stalling, so the client should use another one.
-    SteppedAside,
-}
-
-/// What the driver must do with the connection.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Next {
-    Continue,
-    /// No request is in progress, so the connection is over if its client has sent its last one.
-    Idle,
-    /// Close it once its output is sent.
-    Finish,
-    /// Close it now.
-    Close,
-    /// Close it as soon as its request blocks. Its client has left, so a late pop would lose an
-    /// element.
-    CloseIfBlocked,
-}
 
 /// The driver's state for a link.
 pub(crate) trait Transport: Default {
@@ -140,6 +112,10 @@ pub(crate) struct Router<T> {
     closure_after_round: Option<Closure>,
     /// Once this is set, no further request is sent, except the last step of a RENAME.
     closure: Option<Closure>,
+    /// The end of the wait for the cancellation of a blocking request.
+    cancel_end: Option<Millis>,
+    /// Set once another connection has redirected its invalidations to this one.
+    redirect_target: Option<Box<RedirectTarget>>,
 }
 
 impl<T: Transport> Router<T> {
@@ -173,6 +149,8 @@ impl<T: Transport> Router<T> {
             burst_has_effect: false,
             closure_after_round: None,
             closure: None,
+            cancel_end: None,
+            redirect_target: None,
         }
     }
 
@@ -227,40 +205,15 @@ impl<T: Transport> Router<T> {
 
     /// When [`Router::advance`] must be called even if nothing arrives.
     pub fn deadline(&self) -> Option<Millis> {
+        if self.is_cancelling() {
+            return Some(self.cancel_end.unwrap_or(Millis::ZERO));
+        }
         if self.streaming_link().is_some() {
             return None;
         }
         let pause = self.retry.as_ref().and_then(|retry| retry.pause_end());
         let attempt = least(pause.or(self.round.probe_end), self.restoration.due_at());
         least(attempt.filter(|_| self.closure.is_none()), self.optional_deadline())
-    }
-
-    /// The reason to close the connection, once nothing is in flight. A request in flight could
-    /// otherwise replace a newer value that the client writes after it has reconnected.
-    pub fn closure(&self) -> Option<Closure> {
-        let is_quiet = || self.round.in_flight() == 0 || self.is_blocked();
-        self.closure
-            .filter(|_| is_quiet() && self.streaming_link().is_none() && !self.has_reply_of_step())
-    }
-
-    /// Whether the connection closes once nothing is in flight.
-    #[cfg(test)]
-    pub(super) fn is_closing(&self) -> bool {
-        self.closure.or(self.closure_after_round).is_some()
-    }
-
-    /// What the driver must do. `has_left` means that the client has closed at least its sending
-    /// side. Its requests still run, unless they block or wait for a shard.
-    pub fn next(&self, has_left: bool) -> Next {
-        match self.closure() {
-            Some(_) if self.is_blocked() => Next::Close,
-            Some(_) => Next::Finish,
-            None if self.streaming_link().is_some() && !self.is_blocked() => Next::Continue,
-            None if !self.is_busy() => Next::Idle,
-            None if has_left && self.is_waiting() && !self.has_unfinished_change() => Next::Close,
-            None if has_left && self.is_blocked() => Next::CloseIfBlocked,
-            None => Next::Continue,
-        }
     }
 
     /// Whether the connection will close before the oldest request is answered.
@@ -336,6 +289,9 @@ impl<T: Transport> Router<T> {
     /// another call may get further without new input.
     pub fn advance(&mut self, cx: &mut Context<'_>) -> bool {
         self.contains_outages = cx.settings.contains_outages();
+        if self.is_cancelling() {
+            self.limit_cancellation(cx);
+        }
         if self.stream.is_some() {
             // After a broken frame, the connection only waits for the requests in flight.
             return self.streaming_link().is_none()
@@ -369,25 +325,6 @@ impl<T: Transport> Router<T> {
         has_acted && (self.round.in_flight() == 0 || self.retry.is_some())
     }
 
-    /// Sends no further request. Those in flight still get their replies, and one in steps that has
-    /// changed data runs to its end.
-    pub fn stop(&mut self) {
-        match self.has_unfinished_change() {
-            true => self.closure_after_round = Some(Closure::Ordinary),
-            false => self.close(Closure::Ordinary),
-        }
-    }
-
-    /// Closes the connection after the current round. Unlike [`Router::stop`], this lets the round
-    /// retry its requests, so every request that has run gets its reply.
-    pub fn step_aside(&mut self) {
-        self.closure_after_round.get_or_insert(Closure::SteppedAside);
-    }
-
-    fn close(&mut self, closure: Closure) {
-        self.closure.get_or_insert(closure);
-    }
-
     fn begin_round(&mut self, cx: &mut Context<'_>) -> bool {
         if let Some(closure) = self.closure_after_round {
             self.close(closure);
@@ -402,8 +339,7 @@ impl<T: Transport> Router<T> {
             self.burst_has_effect &= self.parser.buffered() > 0;
             return false;
         }
-        // After a rehearsal, the first request is planned for the second time.
-        let first = self.planned + usize::from(self.modes.verdict.is_some());
+        let first = self.planned + usize::from(self.modes.plans_again());
         let may_read_locally = self.may_read_locally(cx);
         let Router { links, batch, parser, layout, modes, round, .. } = self;
         round.begin(cx.now, cx.rounds);
@@ -423,6 +359,7 @@ impl<T: Transport> Router<T> {
             if last != Planned::Added {
                 break;
             }
+            planner.apply_reply_mode();
             bytes += batch.wire_len(self.planned);
             self.planned += 1;
             if planner.round.has_bulk_read {
@@ -457,6 +394,12 @@ impl<T: Transport> Router<T> {
             self.close(Closure::Ordinary);
         }
         true
+    }
+
+    /// Makes the latest request the next one again, because the planner now knows how it must run.
+    fn plan_again(&mut self) {
+        self.planned -= 1;
+        self.modes.replies.rewind();
     }
 
     /// Replaces the planned requests with the next ones. Returns whether there are any.
@@ -527,6 +470,8 @@ impl<T: Transport> Router<T> {
                 self.close(Closure::Ordinary);
             }
             Some(Effect::WatchedExec) => self.modes.watch = None,
+            Some(Effect::Close) => self.close(Closure::Ordinary),
+            Some(Effect::Search) => self.plan_again(),
             Some(Effect::Session | Effect::Select(_)) => self.follow_session(client),
             Some(Effect::Reset) => {
                 self.modes.reset();
@@ -540,6 +485,11 @@ impl<T: Transport> Router<T> {
             }
             _ => {}
         }
+    }
+
+    #[cfg(test)]
+    pub(super) fn forget_reply_mode(&mut self) {
+        self.modes.replies = Default::default();
     }
 
     fn has_unplanned_input(&self) -> bool {

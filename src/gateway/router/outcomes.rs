@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use super::{Closure, Router, Transport};
 use crate::base::NodeId;
 use crate::gateway::Context;
+use crate::gateway::effect::Effect;
 use crate::gateway::merge::{BURST_NOTICE, NO_EFFECT};
 use crate::gateway::outcome::{Class, Event, Outcome, Situation, outcome};
 use crate::gateway::retry::Refusal;
@@ -130,6 +131,9 @@ impl<T: Transport> Router<T> {
         let parts = &self.round.parts;
         let requests = indexes.chunk_by(|&one, &other| parts[one].request == parts[other].request);
         requests.for_each(|_| cx.count_error(text));
+        if self.round.effect == Some(Effect::Watch) {
+            self.modes.fail_watch();
+        }
         let error = encode_error(text);
         indexes.iter().for_each(|&index| self.round.answer(index, &error, &mut self.out));
     }

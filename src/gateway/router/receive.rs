@@ -35,6 +35,9 @@ impl<T: Transport> Router<T> {
         bytes: &[u8],
         now: Millis,
     ) -> Result<(), Malformed> {
+        if !self.links[at].has_answered {
+            self.on_first_answer(at);
+        }
         let mut framer = std::mem::take(&mut self.links[at].framer);
         let mut scratch = Vec::new();
         self.partial_bytes -= framer.buffered();
@@ -92,6 +95,7 @@ impl<T: Transport> Router<T> {
                 reply = b"";
             }
             Some(Effect::Monitor) => link.remote.monitors = true,
+            Some(Effect::Search | Effect::Spread) => self.on_search_reply(at, reply),
             _ => {}
         }
         self.deliver(index, reply);
@@ -154,9 +158,10 @@ impl<T: Transport> Router<T> {
             return;
         }
         let is_holder = self.is_holder(at);
+        let takes_invalidations = self.takes_invalidations();
         let link = &mut self.links[at];
         let is_resp2 = self.out.proto() == Proto::Resp2;
-        let translates = self.modes.translates_pushes;
+        let mut translates = self.modes.translates_pushes;
         match pushes::read(frame, &mut link.remote, is_holder) {
             Push::Duplicate => return,
             Push::Line => return self.on_monitor_line(frame),
@@ -169,13 +174,22 @@ impl<T: Transport> Router<T> {
                 }
                 return;
             }
+            Push::TargetLost => return self.lose_redirect_target(),
+            Push::RedirectBroken => {
+                self.modes.tracking.iter_mut().for_each(|it| it.is_redirect_broken = true);
+                self.restoration.request();
+                if is_resp2 {
+                    return;
+                }
+            }
             Push::Tracking | Push::Redirected => {
                 // On a replica, the home session repeats the invalidations of its primary.
                 let is_repeated =
                     at == HOME && !link.remote.tracks && !self.layout.is_primary(link.node);
-                if is_repeated || (is_resp2 && !translates) {
+                if is_repeated || !takes_invalidations {
                     return;
                 }
+                translates = is_resp2;
             }
             Push::Message => {}
         }

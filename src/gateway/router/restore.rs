@@ -57,7 +57,8 @@ impl<T: Transport> Router<T> {
 
     #[cold]
     fn restore(&mut self, cx: &mut Context<'_>) -> Remainder {
-        let tracking = self.restore_tracking(cx);
+        self.publish_broken_redirect(cx);
+        let tracking = self.restore_tracking(cx).max(self.restore_redirect_target(cx));
         let subscriptions = self.restore_subscriptions(cx);
         tracking.max(subscriptions).max(self.report_gap(cx.now))
     }

@@ -58,12 +58,14 @@ impl<T: Transport> Router<T> {
         let Some(mut steps) = self.modes.steps.take() else { return true };
         let mut step = match steps.resume(reply, cx) {
             Action::Reply(reply) => {
-                self.out.raw(&reply);
+                if !self.modes.replies.are_suppressed() {
+                    self.out.raw(&reply);
+                }
                 return true;
             }
             Action::PlanAgain(verdict) => {
                 self.modes.verdict = Some(verdict);
-                self.planned -= 1;
+                self.plan_again();
                 return true;
             }
             Action::Run(_) if self.closure.is_some() && !steps.must_continue() => return false,

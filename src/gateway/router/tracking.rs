@@ -6,7 +6,7 @@
 
 use super::restore::Remainder;
 use super::{Closure, HOME, Router, Transport};
-use crate::base::NodeId;
+use crate::base::{Millis, NodeId};
 use crate::gateway::effect::Effect;
 use crate::gateway::link::TrackingRequest;
 use crate::gateway::plan::OK;
@@ -36,7 +36,7 @@ impl<T: Transport> Router<T> {
     pub(super) fn spread_tracking(&mut self, cx: &mut Context<'_>, mut options: Box<Options>) {
         let Options { mode, recipient, accepted_by, .. } = *options;
         let is_on = mode != Mode::Off;
-        let request = options.request();
+        let request = options.request(false);
         let purpose = if is_on { TrackingRequest::Change } else { TrackingRequest::Stop };
         for (at, link) in self.links.iter_mut().enumerate() {
             let is_concerned = if at == HOME { !is_on } else { link.may_track() };
@@ -44,13 +44,25 @@ impl<T: Transport> Router<T> {
                 link.track(&request, purpose);
             }
         }
+        let search = match recipient {
+            Recipient::Other(node) if is_on => Some((node, options.search_request())),
+            _ => None,
+        };
         if let Some(earlier) = self.modes.tracking.take() {
             options.inherit(*earlier);
         }
         self.modes.tracking = is_on.then_some(options);
         self.modes.gap_since.take_if(|_| !is_on);
+        self.round.begin(cx.now, cx.rounds);
+        self.round.admits_effect(Effect::Spread);
         if is_on && recipient != Recipient::OnFirst {
             self.track_primaries(cx);
+        }
+        if let Some(at) = search.as_ref().map(|search| self.link_to(search.0, cx.now))
+            && at != HOME
+        {
+            self.update_state(at, cx.client);
+            self.track(at);
         }
         // The reply must follow the start of a broadcast, and the last invalidation.
         let awaited = self.links.remote().iter().filter(|link| match mode {
@@ -58,10 +70,11 @@ impl<T: Transport> Router<T> {
             Mode::Broadcast => link.remote.will_track,
             Mode::On | Mode::OptIn | Mode::OptOut => false,
         });
-        let parts = awaited.map(|link| (Target::Optional(link.node), Payload::probe()));
-        self.round.begin(cx.now, cx.rounds);
-        self.round.admits_effect(Effect::Spread);
-        self.round.add(Reply::Ready(OK.into()), Traits::default(), parts);
+        let probes = awaited.map(|link| (link.node, Payload::probe()));
+        let search = search.map(|(node, request)| (node, Payload::Encoded(request)));
+        let parts = probes.chain(search).map(|(node, payload)| (Target::Optional(node), payload));
+        let reply = if self.modes.replies.are_suppressed() { b"" } else { OK };
+        self.round.add(Reply::Ready(reply.into()), Traits::default(), parts);
         self.first_attempt(cx);
     }
 
@@ -102,7 +115,11 @@ impl<T: Transport> Router<T> {
             link.remote.tracks = true;
             link.remote.will_track = true;
         } else {
-            link.track(&options.request(), TrackingRequest::Start);
+            let ends_gap = options.mode == Mode::Broadcast
+                && matches!(options.recipient, Recipient::Other(_))
+                && self.round.effect != Some(Effect::Spread);
+            let purpose = if ends_gap { TrackingRequest::Resume } else { TrackingRequest::Start };
+            link.track(&options.request(ends_gap), purpose);
         }
     }
 
@@ -112,13 +129,15 @@ impl<T: Transport> Router<T> {
         let is_in_time = self.round.effect == Some(Effect::Spread)
             && !self.round.is_done()
             && self.modes.gap_since.is_none();
-        if self.modes.tracking_mode() == Mode::Broadcast && !is_in_time {
-            self.drop_cache(Closure::PrimaryChanged);
+        match self.modes.recipient() {
+            _ if self.modes.tracking_mode() != Mode::Broadcast || is_in_time => {}
+            // The end of the client's sessions makes that connection drop its cache.
+            Recipient::Other(_) => self.close(Closure::PrimaryChanged),
+            _ => self.drop_cache(Closure::PrimaryChanged),
         }
     }
 
-    /// Tries the primaries that miss a broadcast. After `gateway-timeout`, it gives up on one that
-    /// is not marked FAIL, because other gateways' clients may be writing there.
+    /// Tries the primaries that miss a broadcast.
     #[cold]
     pub(super) fn restore_tracking(&mut self, cx: &Context<'_>) -> Remainder {
         // The end of that round requests another restoration.
@@ -128,23 +147,37 @@ impl<T: Transport> Router<T> {
             return Remainder::Nothing;
         }
         let untracked = self.untracked();
-        if untracked.is_empty() {
-            self.modes.gap_since = None;
-            return Remainder::Nothing;
-        }
-        let since = self.modes.gap_since.get_or_insert(cx.now);
-        if !untracked.into_iter().any(|id| self.layout.is_serving(id)) {
-            *since = cx.now;
-        } else if cx.now.since(*since) >= cx.settings.gateway_timeout {
+        self.modes.gap_since = self.follow_gap(self.modes.gap_since, &untracked, cx);
+        if untracked.is_empty() { Remainder::Nothing } else { self.track_primaries(cx) }
+    }
+
+    /// Returns since when the client has missed the invalidations of these primaries. After
+    /// `gateway-timeout`, it gives up on one that is not marked FAIL, because other gateways'
+    /// clients may be writing there.
+    pub(super) fn follow_gap(
+        &mut self,
+        since: Option<Millis>,
+        missing: &[NodeId],
+        cx: &Context<'_>,
+    ) -> Option<Millis> {
+        let has_writers = missing.iter().any(|&id| self.layout.is_serving(id));
+        let since = since.filter(|_| has_writers).unwrap_or(cx.now);
+        if has_writers && cx.now.since(since) >= cx.settings.gateway_timeout {
             self.close(Closure::CutOff);
         }
-        self.track_primaries(cx)
+        (!missing.is_empty()).then_some(since)
     }
 
     /// Keeps the client's cache valid after a change from the layout `old`.
     pub(super) fn follow_slots(&mut self, old: &Layout) {
+        if old.slots_version == self.layout.slots_version {
+            return;
+        }
+        if self.redirect_target.is_some() {
+            self.invalidate_all();
+        }
         match self.modes.tracking_mode() {
-            _ if old.slots_version == self.layout.slots_version => {}
+            _ if matches!(self.modes.recipient(), Recipient::Other(_)) => {}
             Mode::Off => {}
             Mode::Broadcast
                 if self.layout.has_primary_unknown_to(old) || self.modes.gap_since.is_some() =>
@@ -159,15 +192,18 @@ impl<T: Transport> Router<T> {
         }
     }
 
-    /// Makes a client that may have missed invalidations drop its cache. A RESP2 client, or one
-    /// that has redirected them to another connection, does so only if its connection closes.
+    /// Makes a client that may have missed invalidations drop its cache. A RESP2 client does so
+    /// only if its connection closes. Another gateway client learns of [its
+    /// gaps](super::redirects) by itself.
     pub(super) fn drop_cache(&mut self, closure: Closure) {
-        if self.out.proto() == Proto::Resp3 && self.modes.recipient() != Recipient::OnFirst {
-            self.invalidate_around_round();
-            self.restoration.request();
-        } else {
-            self.close(closure);
+        match self.modes.recipient() {
+            Recipient::Other(_) => {}
+            Recipient::Direct | Recipient::Own if self.out.proto() == Proto::Resp3 => {
+                self.invalidate_around_round();
+            }
+            _ => return self.close(closure),
         }
+        self.restoration.request();
     }
 
     /// Invalidates everything now, and again behind the replies that the round holds or awaits.
@@ -181,8 +217,16 @@ impl<T: Transport> Router<T> {
     pub(super) fn invalidate_all(&mut self) {
         if self.out.proto() == Proto::Resp3 {
             self.out.raw(INVALIDATE_ALL);
-        } else if self.modes.translates_pushes {
+        } else if self.takes_invalidations() {
             self.out.raw(&pushes::to_resp2(INVALIDATE_ALL));
         }
+    }
+
+    /// Whether the client may get invalidations: as pushes, or in RESP2 as messages.
+    pub(super) fn takes_invalidations(&self) -> bool {
+        let is_subscribed = || self.modes.subscriptions.as_ref().is_some_and(|it| !it.is_empty());
+        self.out.proto() == Proto::Resp3
+            || self.modes.translates_pushes
+            || (self.redirect_target.is_some() && is_subscribed())
     }
 }

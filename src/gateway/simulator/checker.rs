@@ -6,6 +6,7 @@ use std::ops::RangeInclusive;
 use super::cluster::TAGS;
 use super::flushes::Flushes;
 use super::steps::{StepChecker, Stepwise};
+use super::sweeps::Sweeps;
 use crate::gateway::merge::{NO_EFFECT, may_have_run};
 use crate::resp::Value;
 
@@ -42,6 +43,10 @@ pub enum Expected {
     Steps(Stepwise),
     /// The flush with this number.
     Flush(usize),
+    /// A client's command for all slots.
+    Sweep(usize, &'static str),
+    /// A request whose reply is suppressed.
+    Suppressed(Outcome),
     Text,
 }
 
@@ -52,6 +57,9 @@ pub struct Checker {
     pub errors: usize,
     pub steps: StepChecker,
     pub flushes: Flushes,
+    pub sweeps: Sweeps,
+    /// The operations whose replies are suppressed.
+    pub suppressed: BTreeSet<Operation>,
     /// The number of other clients' writes to each tag.
     pub versions: [u64; TAGS.len()],
     /// The AUTH requests, each as its client and its position among that client's operations. The
@@ -162,6 +170,11 @@ impl Checker {
             (Expected::Flush(number), _) => {
                 self.flushes.on_reply(*number, reply, &self.allowed_errors);
             }
+            (Expected::Sweep(..), Value::Error(error)) => {
+                let is_allowed = |code: &&str| error.starts_with(code.as_bytes());
+                assert!(self.allowed_errors.iter().any(is_allowed), "unexpected error: {reply:?}");
+            }
+            (Expected::Sweep(client, command), _) => self.sweeps.on_reply(*client, command, reply),
             (Expected::Exec(all), Value::Error(_)) => {
                 all.iter().for_each(|it| self.check(it, reply))
             }
@@ -187,6 +200,25 @@ impl Checker {
             | (Expected::Text, Value::Bulk(_) | Value::Verbatim { .. }) => {}
             _ => panic!("{reply:?} is another request's reply"),
         }
+    }
+
+    /// Checks a request without a reply, once a later request has its reply.
+    pub fn on_suppressed(&mut self, Outcome { operations, .. }: &Outcome) {
+        for &operation in operations {
+            self.answered.insert(operation, self.moves_of(operation));
+            let may_fail = !self.allowed_errors.is_empty();
+            assert!(may_fail || self.ran.contains_key(&operation), "{operation:?} was passed over");
+        }
+    }
+
+    /// Checks that a client whose gateway has stopped has the reply to each request that has had an
+    /// effect.
+    pub fn check_stop(&self, client: usize) {
+        let own = self.effects.iter().filter(|it| it.client == client);
+        let lost =
+            own.filter(|it| !(self.answered.contains_key(it) || self.suppressed.contains(it)));
+        let lost: Vec<_> = lost.collect();
+        assert!(lost.is_empty(), "a stop has lost what {lost:?} has taken");
     }
 
     fn check(&mut self, outcome: &Outcome, reply: &Value) {

@@ -10,6 +10,8 @@ use super::checker::{Checker, Expected, Operation, Outcome};
 use super::cluster::TAGS;
 use super::steps::{Kind, SCRIPT, Stepwise};
 use super::subscriber::{CHANNEL, Subscriber};
+use super::sweeps;
+use super::world::Scenario;
 use crate::base::Rng;
 use crate::resp::{ReplyDecoder, Value, encode_command};
 use crate::script::hex_digest;
@@ -53,6 +55,8 @@ pub struct Client {
     has_sent_script: bool,
     /// The client also sends requests that run in steps.
     uses_steps: bool,
+    /// The client also suppresses replies, and sends requests for all slots.
+    is_extended: bool,
     /// The number of pipelines that it has yet to send.
     pub pipelines: usize,
     /// The client sends nothing but its subscriptions.
@@ -62,7 +66,7 @@ pub struct Client {
 }
 
 impl Client {
-    pub fn new(id: usize, uses_steps: bool, rng: &mut Rng) -> Client {
+    pub fn new(id: usize, scenario: Scenario, rng: &mut Rng) -> Client {
         let is_dedicated = rng.chance(0.2);
         let mut client = Client {
             id,
@@ -74,7 +78,8 @@ impl Client {
             operations: 0,
             logins: 0,
             has_sent_script: false,
-            uses_steps,
+            uses_steps: scenario.has_steps,
+            is_extended: scenario.is_extended,
             pipelines: if is_dedicated { 0 } else { 8 },
             is_dedicated,
             subscriber: None,
@@ -134,6 +139,8 @@ impl Client {
             match self.uses_steps && rng.chance(0.25) {
                 true if rng.chance(0.3) => self.send_flush(rng, checker),
                 true => self.send_stepwise(rng, checker),
+                false if self.is_extended && rng.chance(0.1) => self.send_sweep(rng),
+                false if self.is_extended && rng.chance(0.1) => self.send_suppressed(rng, checker),
                 false => self.send_request(rng),
             }
         }
@@ -179,6 +186,35 @@ impl Client {
             _ => Expected::One(self.command(None, rng)),
         };
         self.expected.push_back(expected);
+    }
+
+    fn send_sweep(&mut self, rng: &mut Rng) {
+        let command = sweeps::COMMANDS[rng.index(sweeps::COMMANDS.len())];
+        // After WATCH, KEYS does not run as SCAN.
+        let watch = rng.chance(0.7).then(|| self.keyed("WATCH", 1, (None, 0), rng));
+        let has_watch = watch.is_some();
+        self.expected.extend(watch.map(Expected::One));
+        let pattern = (command == "KEYS").then_some("*");
+        self.unsent.extend(encode_command(&Vec::from_iter([command].into_iter().chain(pattern))));
+        self.expected.push_back(Expected::Sweep(self.id, command));
+        if has_watch {
+            self.send_setting(&["UNWATCH"]);
+        }
+    }
+
+    /// Sends commands without replies, and then a request with one.
+    fn send_suppressed(&mut self, rng: &mut Rng, checker: &mut Checker) {
+        let (mode, count) = if rng.chance(0.5) { ("SKIP", 1) } else { ("OFF", rng.below(4)) };
+        self.unsent.extend(encode_command(&["CLIENT", "REPLY", mode]));
+        for _ in 0..count {
+            let outcome = self.command(None, rng);
+            checker.suppressed.extend(&outcome.operations);
+            self.expected.push_back(Expected::Suppressed(outcome));
+        }
+        match mode {
+            "SKIP" => self.send_request(rng),
+            _ => self.send_setting(&["CLIENT", "REPLY", "ON"]),
+        }
     }
 
     fn send_flush(&mut self, rng: &mut Rng, checker: &mut Checker) {
@@ -290,6 +326,10 @@ impl Client {
                     _ => panic!("{reply:?} was not requested"),
                 },
                 _ => {
+                    while let Some(Expected::Suppressed(outcome)) = self.expected.front() {
+                        checker.on_suppressed(outcome);
+                        self.expected.pop_front();
+                    }
                     let expected = self.expected.pop_front().expect("a request");
                     checker.on_reply(&expected, &reply);
                     self.cache.iter_mut().for_each(|it| it.on_reply(&expected, &reply, checker));

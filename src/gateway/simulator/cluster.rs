@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use crate::base::{NodeId, Rng, Slot};
 use crate::cluster::ClusterView;
 use crate::cluster::view::ViewNode;
+use crate::commands::gateway::scope::Standing;
 
 /// The hash tags of all keys, in the order of their slots.
 pub const TAGS: [&str; 6] = ["{f}", "{b}", "{g}", "{c}", "{d}", "{a}"];
@@ -87,6 +88,16 @@ impl Cluster {
     pub fn holder(&self, tag: usize) -> usize {
         let migration = self.migration.filter(|it| it.0 == tag);
         migration.map_or(self.owner(tag), |it| self.primaries[it.1])
+    }
+
+    pub fn standing(&self, node: usize, tag: usize) -> Standing {
+        match (self.owner(tag) == node, self.holder(tag) == node) {
+            _ if self.paused == Some(tag) => Standing::Elsewhere,
+            (true, true) => Standing::Owned,
+            (true, false) => Standing::Migrating,
+            (false, true) => Standing::ImportingFrom(self.nodes[self.owner(tag)].id),
+            (false, false) => Standing::Elsewhere,
+        }
     }
 
     pub fn migrating_tag(&self) -> Option<usize> {

@@ -194,6 +194,13 @@ pub enum Turn {
     Closed,
 }
 
+/// A planned end of a gateway's connections.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Stop {
+    Exit,
+    StepAside,
+}
+
 pub struct Connection {
     pub client: Client,
     /// The index of its gateway.
@@ -201,6 +208,8 @@ pub struct Connection {
     /// The client does not read, so the connection gets no turns.
     pub is_stalled: bool,
     pub has_left: bool,
+    /// Its gateway exits or steps aside, which the next turn tells the router.
+    pub stop: Option<Stop>,
     /// The router has declined to read a link.
     pub was_throttled: bool,
     pub was_silent: bool,
@@ -226,6 +235,7 @@ impl Connection {
             gateway: index,
             is_stalled: false,
             has_left: false,
+            stop: None,
             was_throttled: false,
             was_silent: false,
             has_excuse: false,
@@ -249,6 +259,10 @@ impl Connection {
 
     pub fn is_blocked(&self) -> bool {
         self.router.is_blocked()
+    }
+
+    pub fn is_cancelling(&self) -> bool {
+        self.router.is_cancelling()
     }
 
     pub fn has_steps(&self) -> bool {
@@ -278,6 +292,17 @@ impl Connection {
             self.router.stop();
             self.has_excuse = true;
             self.has_event = true;
+        }
+        if let Some(stop) = self.stop {
+            match stop {
+                Stop::Exit if env.flaw == Some(Flaw::StopsEndRounds) => self.router.close_now(),
+                Stop::Exit => self.router.stop(),
+                Stop::StepAside => self.router.step_aside(),
+            }
+            self.has_event = true;
+        }
+        if env.flaw == Some(Flaw::ReplyModesAreForgotten) {
+            self.router.forget_reply_mode();
         }
         let mut has_progressed = len > 0;
         if self.router.measured().is_some() && (!env.is_disturbed || env.rng.chance(0.5)) {
@@ -315,7 +340,8 @@ impl Connection {
             Next::Finish
                 if self.client.is_dedicated && env.flaw == Some(Flaw::ClosingIsIgnored) => {}
             Next::Finish | Next::Close => return Turn::Closed,
-            Next::CloseIfBlocked => self.abandon_links(),
+            Next::Cancel if env.flaw == Some(Flaw::StopsDoNotWait) => return Turn::Closed,
+            Next::Cancel => self.abandon_links(),
             Next::Continue | Next::Idle => {}
         }
         if has_progressed { Turn::Progressed } else { Turn::Idle }

@@ -121,6 +121,11 @@ pub fn tag_of(args: &[Bytes]) -> usize {
     TAGS.iter().rposition(|tag| Slot::of(tag.as_bytes()) <= slot).unwrap_or(0)
 }
 
+/// The cursor that follows the page with the slots of one tag.
+pub fn cursor_after(tag: usize) -> u64 {
+    TAGS.get(tag + 1).map_or(0, |it| Cursor::start_of(Slot::of(it.as_bytes())))
+}
+
 impl Flushes {
     /// Stores some entries. Returns the number of their flush, and its request.
     pub fn create(&mut self, rng: &mut Rng) -> (usize, Vec<String>) {
@@ -212,7 +217,7 @@ impl Flushes {
 impl Flush {
     /// Writes the page with the slots of one tag.
     fn scan(&self, tag: usize, flaw: Option<Flaw>, out: &mut Encoder) {
-        let next = TAGS.get(tag + 1).map_or(0, |it| Cursor::start_of(Slot::of(it.as_bytes())));
+        let next = cursor_after(tag);
         let seems_full = next > 0 && flaw == Some(Flaw::PagesSeemFull);
         let found = self.entries.iter().filter(|it| it.exists && it.key.starts_with(TAGS[tag]));
         let keys = found.map(|entry| Value::bulk(entry.key.as_bytes())).collect();

@@ -10,6 +10,7 @@ mod flushes;
 mod session;
 mod steps;
 mod subscriber;
+mod sweeps;
 mod tests;
 mod wire;
 mod world;

@@ -10,9 +10,11 @@ use super::cluster::{NODES, Obstacle, TAGS};
 use super::flushes;
 use super::steps::{Stored, has_room};
 use super::subscriber::CHANNEL;
+use super::sweeps::{self, Caller};
 use super::world::{Environment, Flaw};
 use crate::base::NodeId;
 use crate::commands::gateway::fence::FENCED_TEXT;
+use crate::commands::gateway::scope::Scope;
 use crate::resp::{Encoder, ReplyDecoder, Value};
 
 type Args = Vec<Bytes>;
@@ -58,6 +60,8 @@ pub struct Session {
     /// The scripts that PEER SCRIPT has supplied. No flush comes between that and their use.
     supplied: BTreeSet<[u8; 40]>,
     blocked: Option<Args>,
+    /// The scope of PEER NARROW.
+    scope: Option<Scope>,
     /// A step that [`Flaw::StepsAreAnsweredEarly`] has answered, and has not run.
     postponed: Option<Operation>,
 }
@@ -108,12 +112,18 @@ impl Session {
             queued: None,
             supplied: BTreeSet::new(),
             blocked: None,
+            scope: None,
             postponed: None,
         }
     }
 
     pub fn is_blocked(&self) -> bool {
         self.blocked.is_some()
+    }
+
+    /// Answers a blocked request as if it had timed out, which [`Flaw::CancelsReplyNil`] does.
+    pub fn unblock(&mut self) {
+        self.blocked.take().inspect(|_| self.out.null_array());
     }
 
     /// Runs one request. Returns false if it has none.
@@ -165,6 +175,7 @@ impl Session {
             b"STATE" => self.identity.is_resp3 = args[3] == "3",
             b"REVOKE" if env.flaw == Some(Flaw::RevocationIsIgnored) => {}
             b"REVOKE" => env.revoked.extend(args[2..].iter().map(|name| number(name) as i64)),
+            b"NARROW" => self.scope = args.get(3).and_then(|it| Scope::decode(it)),
             b"ACKS" => return self.out.int(0),
             b"SCRIPT" if env.flaw == Some(Flaw::ScriptsAreIgnored) => {}
             b"SCRIPT" => {
@@ -186,11 +197,18 @@ impl Session {
             (name, _) if name.ends_with(b"UNSUBSCRIBE") && self.is_home => None,
             (b"MULTI" | b"INFO" | b"AUTH" | b"HELLO" | b"CLIENT", _) => None,
             (b"PUBLISH", _) if self.is_home => None,
+            _ if self.scope.is_some() => None,
             (_, Some(queued)) => queued.iter().find_map(|it| self.obstacle(env, it)),
             _ => self.obstacle(env, &args),
         };
         if let Some(obstacle) = obstacle {
             return self.refuse(env, obstacle, &args);
+        }
+        if let Some(scope) = &self.scope {
+            let Session { client, node, is_asking, .. } = *self;
+            let caller = Caller { client, node, scope, is_asking };
+            let refusal = sweeps::run(&args[0], caller, env, &mut self.out).err();
+            return refusal.into_iter().for_each(|obstacle| self.refuse(env, obstacle, &args));
         }
         let refuses_script = self.lacks_script(env, &args);
         match (&args[0][..], &mut self.queued) {
@@ -278,7 +296,7 @@ impl Session {
             return (owner != self.node)
                 .then(|| ("MOVED there", Some(env.cluster.nodes[owner].id)));
         }
-        if flushes::number_in(args).is_some() {
+        if flushes::number_in(args).is_some() || args[0] == "SCAN" {
             let tag = Some(flushes::tag_of(args));
             let is_split = args[0] == "SCAN" && env.cluster.migrating_tag() == tag;
             let obstacle = env.cluster.obstacle(self.node, tag, self.is_asking);
@@ -310,6 +328,9 @@ impl Session {
         }
         if flushes::number_in(args).is_some() {
             return env.checker.flushes.run(args, env.flaw, &mut env.rng, &mut self.out);
+        }
+        if args[0] == "SCAN" {
+            return self.out.value(&sweeps::page(flushes::tag_of(args)));
         }
         let steps = ["ROOM", "TAKE", "PUT", "DUMP", "PEXPIRETIME", "DEL", "RESTORE"];
         if steps.iter().any(|name| args[0] == name) {

@@ -6,13 +6,16 @@ use crate::base::seeds;
 use crate::engine::testing::Local;
 
 const PLANNED: Scenario =
-    Scenario { has_failures: false, contains_outages: false, has_steps: false };
+    Scenario { has_failures: false, contains_outages: false, has_steps: false, is_extended: false };
 const FAILING: Scenario = Scenario { has_failures: true, ..PLANNED };
 const PLANNED_CONTAINED: Scenario = Scenario { contains_outages: true, ..PLANNED };
 const CONTAINED: Scenario = Scenario { contains_outages: true, ..FAILING };
 const STEPWISE: Scenario = Scenario { has_steps: true, ..PLANNED };
 const STEPWISE_FAILING: Scenario = Scenario { has_steps: true, ..FAILING };
 const STEPWISE_CONTAINED: Scenario = Scenario { has_steps: true, ..CONTAINED };
+const EXTENDED: Scenario = Scenario { is_extended: true, ..PLANNED };
+const EXTENDED_FAILING: Scenario = Scenario { is_extended: true, ..FAILING };
+const EXTENDED_CONTAINED: Scenario = Scenario { is_extended: true, ..CONTAINED };
 
 fn fixture() -> Fixture {
     Fixture::new(|| Local::default().server)
@@ -78,6 +81,19 @@ fn failures_between_steps_are_reported() {
 }
 
 #[test]
+fn planned_changes_lose_no_reply_and_no_slot() {
+    let tally = run(simulator_seeds(10), EXTENDED);
+    assert_reached(tally.suppressed > 0 && tally.blocked_stops > 0 && tally.divisions > 0, &tally);
+}
+
+#[test]
+fn failures_shift_no_reply_and_hide_no_slot() {
+    let mut tally = run(simulator_seeds(5), EXTENDED_FAILING);
+    tally += run(simulator_seeds(5), EXTENDED_CONTAINED);
+    assert_reached(tally.suppressed > 0 && tally.errors > 0 && tally.divisions > 0, &tally);
+}
+
+#[test]
 fn pushes_behind_a_measured_read_reach_the_client() {
     run(100_663_297..100_663_298, FAILING);
     run(100_663_857..100_663_858, CONTAINED);
@@ -130,6 +146,14 @@ fn each_flaw_is_found_by_its_checker() {
         (Flaw::RemovalsComeFirst, STEPWISE_FAILING, 0, "cannot be repeated"),
         (Flaw::ProbesDelete, STEPWISE, 2, "a protected key twice"),
         (Flaw::AtomicScriptsAreSplit, STEPWISE, 0, "no longer atomic"),
+        (Flaw::ReplyModesAreForgotten, EXTENDED, 0, "another request's reply"),
+        (Flaw::StopsDoNotWait, EXTENDED, 0, "a stop has lost"),
+        (Flaw::StopsEndRounds, EXTENDED, 0, "a stop has lost"),
+        (Flaw::CancelsReplyNil, EXTENDED, 0, "another request's reply"),
+        (Flaw::MovedSlotsAreSkipped, EXTENDED, 0, "FLUSHDB has covered"),
+        (Flaw::MovedSlotsAreSkipped, EXTENDED, 0, "DBSIZE has counted"),
+        (Flaw::ScopesAreIgnored, EXTENDED, 0, "KEYS has covered"),
+        (Flaw::TargetsAreSkipped, EXTENDED, 0, "FLUSHDB has covered"),
     ];
     for (flaw, scenario, first_seed, expected) in flaws {
         let found = (first_seed..first_seed + 300).find(|&seed| {

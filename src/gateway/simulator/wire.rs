@@ -12,7 +12,7 @@ use bytes::{Buf, BytesMut};
 
 use super::cluster::Health;
 use super::session::Session;
-use super::world::Environment;
+use super::world::{Environment, Flaw};
 use crate::base::{Millis, Rng};
 use crate::gateway::trunk::{LinkId, Side, Trunk, silence};
 
@@ -128,6 +128,9 @@ impl Wire {
                 session.input.extend_from_slice(bytes);
             }
             let mut is_idle = false;
+            if env.flaw == Some(Flaw::CancelsReplyNil) && trunk.is_abandoned(id) {
+                session.unblock();
+            }
             for _ in 0..=env.rng.below(10) {
                 if health != Health::Slow && unsent.len() < BACKLOG_MAX && !is_idle {
                     is_idle = !session.step(env);
@@ -143,8 +146,9 @@ impl Wire {
                 }
             }
             let has_ended = matches!(read, Poll::Ready(Err(_)));
-            let is_over = (has_ended && is_idle)
-                || (session.is_blocked() && (has_ended || trunk.is_abandoned(id)));
+            let is_cancelled = trunk.is_abandoned(id) && env.flaw != Some(Flaw::CancelsReplyNil);
+            let is_over =
+                (has_ended && is_idle) || (session.is_blocked() && (has_ended || is_cancelled));
             if is_over {
                 trunk.close(id, true);
             }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::checker::Checker;
 use super::client::{Client, LARGE};
 use super::cluster::{Cluster, Health, NODES, TAGS};
-use super::driver::{Connection, Gateway, Turn};
+use super::driver::{Connection, Gateway, Stop, Turn};
 use super::session::Identity;
 use super::steps::StepTally;
 use super::wire::SharedWire;
@@ -15,6 +15,7 @@ use crate::base::{Millis, Rng};
 use crate::cluster::ClusterView;
 use crate::config::Settings;
 use crate::config::table::MaxmemoryPolicy;
+use crate::gateway::CANCEL_WAIT;
 use crate::state::Server;
 
 const GATEWAYS: usize = 2;
@@ -62,6 +63,13 @@ pub enum Flaw {
     RemovalsComeFirst,
     ProbesDelete,
     AtomicScriptsAreSplit,
+    ReplyModesAreForgotten,
+    StopsDoNotWait,
+    StopsEndRounds,
+    CancelsReplyNil,
+    MovedSlotsAreSkipped,
+    ScopesAreIgnored,
+    TargetsAreSkipped,
 }
 
 /// The conditions of a run.
@@ -71,6 +79,8 @@ pub struct Scenario {
     pub contains_outages: bool,
     /// Clients also send requests that run in steps.
     pub has_steps: bool,
+    /// Clients also suppress replies and send requests for all slots, and gateways stop.
+    pub is_extended: bool,
 }
 
 /// What all runs share, because it is slow to create.
@@ -97,6 +107,10 @@ pub struct Tally {
     pub throttled: usize,
     pub silences: usize,
     pub revocations: usize,
+    pub suppressed: usize,
+    /// The stops that have found their connection blocked.
+    pub blocked_stops: usize,
+    pub divisions: usize,
     pub steps: StepTally,
 }
 
@@ -109,6 +123,9 @@ impl AddAssign for Tally {
         self.throttled += other.throttled;
         self.silences += other.silences;
         self.revocations += other.revocations;
+        self.suppressed += other.suppressed;
+        self.blocked_stops += other.blocked_stops;
+        self.divisions += other.divisions;
         self.steps += other.steps;
     }
 }
@@ -139,6 +156,8 @@ pub struct World<'a> {
     connections: Vec<Connection>,
     /// The closed connections that [`Flaw::RoutersAreLeaked`] keeps.
     leaked: Vec<Connection>,
+    /// The clients that have stayed until their gateways stopped.
+    stopped: Vec<usize>,
     scenario: Scenario,
     clients: usize,
     tally: Tally,
@@ -146,7 +165,7 @@ pub struct World<'a> {
 
 impl<'a> World<'a> {
     pub fn new(fixture: &'a Fixture, seed: u64, scenario: Scenario, flaw: Option<Flaw>) -> Self {
-        let Scenario { has_failures, contains_outages, has_steps } = scenario;
+        let Scenario { has_failures, contains_outages, has_steps, .. } = scenario;
         let mut rng = Rng::from_seed(seed);
         let nodes = [(); GATEWAYS].map(|()| rng.index(NODES));
         // The seeds that the tests name depend on this draw.
@@ -202,6 +221,7 @@ impl<'a> World<'a> {
             env,
             connections: Vec::new(),
             leaked: Vec::new(),
+            stopped: Vec::new(),
             scenario,
             clients: 0,
             tally: Tally::default(),
@@ -245,6 +265,11 @@ impl<'a> World<'a> {
         while let Some(connection) = self.connections.pop() {
             self.close(connection);
         }
+        if !self.scenario.has_failures {
+            self.stopped.iter().for_each(|&client| self.env.checker.check_stop(client));
+        }
+        self.tally.suppressed = self.env.checker.suppressed.len();
+        self.tally.divisions = self.env.checker.sweeps.divisions;
         let retries = self.gateways.iter().map(Gateway::retries).sum();
         let revocations = self.env.revoked.len();
         let raced_entries = self.env.checker.flushes.races;
@@ -263,7 +288,7 @@ impl<'a> World<'a> {
     fn connect(&mut self) {
         if self.connections.len() < CONNECTIONS {
             self.clients += 1;
-            let client = Client::new(self.clients, self.scenario.has_steps, &mut self.env.rng);
+            let client = Client::new(self.clients, self.scenario, &mut self.env.rng);
             let index = self.env.rng.index(GATEWAYS);
             self.connections.push(Connection::new(client, index, &self.gateways[index]));
         }
@@ -280,6 +305,12 @@ impl<'a> World<'a> {
             (22, _) => {
                 connection.has_left = true;
                 connection.client.pipelines = 0;
+            }
+            (100.., _) if self.scenario.is_extended && connection.stop.is_none() => {
+                if rng.chance(if connection.is_blocked() { 0.5 } else { 0.05 }) {
+                    connection.stop = Some([Stop::Exit, Stop::StepAside][rng.index(2)]);
+                    self.tally.blocked_stops += usize::from(connection.is_blocked());
+                }
             }
             _ if !self.scenario.has_failures => {}
             (23..40, _) => cluster.fail(rng),
@@ -347,6 +378,8 @@ impl<'a> World<'a> {
                 let client = connection.client.id;
                 assert!(self.may_close(&connection), "{client} has closed without a reason");
                 self.tally.closed += 1;
+                self.stopped
+                    .extend(connection.stop.filter(|_| !connection.has_left).map(|_| client));
                 self.close(connection);
             }
         }
@@ -359,7 +392,8 @@ impl<'a> World<'a> {
         // A late write must not outlast its link, unless its trunk can be revoked.
         let may_lose_write = connection.client.logins > 0;
         let is_exposed = !contains_outages || may_lose_write;
-        connection.has_left || is_dedicated || connection.has_excuse || (has_failures && is_exposed)
+        let has_excuse = connection.has_excuse || connection.stop.is_some();
+        connection.has_left || is_dedicated || has_excuse || (has_failures && is_exposed)
     }
 
     /// Counts what a connection has seen, and checks that its script ends with it.
@@ -408,6 +442,11 @@ impl<'a> World<'a> {
     fn check_subscriptions(&mut self) {
         for _ in 0..2 * FINISH_WITHIN.0 / 100 {
             self.env.now = self.env.now + Millis(100);
+            self.finish();
+        }
+        // A subscriber that is blocked on a hung node closes only after this wait.
+        if self.connections.iter().any(Connection::is_cancelling) {
+            self.env.now = self.env.now + CANCEL_WAIT;
             self.finish();
         }
         self.publish(LARGE);

@@ -1,14 +1,16 @@
-//! Requests that run in *steps*: KEYS, and with `gateway-stepwise` also RENAME across slots and
-//! deleting scripts.
+//! Requests that run in *steps*: KEYS, a transaction with commands for every node, and with
+//! `gateway-stepwise` also RENAME across slots and deleting scripts.
 //!
 //! A step is an ordinary request of the client, alone in its round. Its reply comes here instead of
 //! going to the client, and decides the next step. Nothing is held on any node between two steps.
 
+mod epilogue;
 mod keys;
 mod listing;
 mod rename;
 mod script;
 
+pub(super) use self::epilogue::Epilogue;
 pub(super) use self::keys::Keys;
 pub(super) use self::rename::Rename;
 pub(super) use self::script::{DeletingScript, Rehearsal, Verdict};
@@ -46,6 +48,7 @@ pub(super) enum Step {
 
 /// A request that runs in steps.
 pub(super) enum Steps {
+    Epilogue(Epilogue),
     Keys(Keys),
     Rename(Rename),
     Rehearsal(Rehearsal),
@@ -55,6 +58,7 @@ pub(super) enum Steps {
 impl std::fmt::Debug for Steps {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self {
+            Steps::Epilogue(_) => "Epilogue",
             Steps::Keys(_) => "Keys",
             Steps::Rename(_) => "Rename",
             Steps::Rehearsal(_) => "Rehearsal",
@@ -64,10 +68,11 @@ impl std::fmt::Debug for Steps {
 }
 
 impl Steps {
-    /// Takes the reply of the latest step, which is empty after a pause. Each request begins with a
-    /// pause.
+    /// Takes the reply of the latest step, which is empty after a pause. Each request except a
+    /// transaction begins with a pause.
     pub fn resume(&mut self, reply: Vec<u8>, cx: &Context<'_>) -> Action {
         let action = match self {
+            Steps::Epilogue(epilogue) => epilogue.resume(reply, cx),
             Steps::Keys(keys) => keys.resume(reply),
             Steps::Rename(rename) => rename.resume(reply, cx),
             Steps::Rehearsal(rehearsal) => rehearsal.resume(cx),
@@ -90,6 +95,7 @@ impl Steps {
     /// Whether a step has changed data, or may have.
     pub fn has_effect(&self) -> bool {
         match self {
+            Steps::Epilogue(epilogue) => epilogue.has_effect(),
             Steps::Rename(rename) => rename.has_effect(),
             Steps::Keys(_) | Steps::Rehearsal(_) => false,
             Steps::Script(script) => script.has_effect(),
@@ -105,6 +111,7 @@ impl Steps {
     /// The approximate memory that the request keeps between its steps.
     pub fn heap_bytes(&self) -> usize {
         match self {
+            Steps::Epilogue(epilogue) => epilogue.heap_bytes(),
             Steps::Keys(keys) => keys.heap_bytes(),
             Steps::Rename(rename) => rename.heap_bytes(),
             Steps::Rehearsal(rehearsal) => rehearsal.heap_bytes(),

@@ -26,7 +26,7 @@ pub enum Kind {
     /// The node has not opened a link, and has run none of its requests. The payload is the error
     /// for the client. Without a payload, the node takes no further links on this trunk.
     Refuse,
-    /// The link's client has left, so the node must close the link if a request blocks.
+    /// The link's connection is ending, so the node must close the link if a request blocks.
     Abandon,
     /// In place of a link ID, it has the window that its sender asks for, or zero for the full one.
     Ping,

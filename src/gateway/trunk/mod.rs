@@ -403,7 +403,7 @@ impl Trunk {
         Poll::Ready(Ok(len))
     }
 
-    /// Tells the node that the link's client has left.
+    /// Asks the node to close the link if its request blocks.
     pub fn abandon(&mut self, id: LinkId) {
         let link = self.link(id);
         if link.end.is_none() && !std::mem::replace(&mut link.is_abandoned, true) {

@@ -20,7 +20,7 @@ use super::keyspace::{Keyspace, Place};
 use super::read_ahead::{ReadAhead, each_table};
 use super::slot_store::SlotStore;
 use super::table::{POSITION_BITS, Table};
-use crate::base::{Millis, Rng, Slot};
+use crate::base::{Millis, Rng, Slot, SlotSet};
 use crate::spec::{CmdError, Plan};
 
 /// Maximum number of buckets that one call visits per requested key, as in Redis.
@@ -55,6 +55,20 @@ impl<'k> LockedSlots<'k> {
             true => Ok(AllSlots(self)),
             false => Err(UNDECLARED),
         }
+    }
+
+    /// Whether the selected database has keys in other slots than these.
+    #[must_use]
+    pub fn has_keys_outside(&self, slots: &SlotSet) -> bool {
+        let mut gap_start = 0;
+        for range in slots.ranges().chain(std::iter::once(Slot::COUNT..Slot::COUNT)) {
+            let next = (gap_start < range.start).then(|| self.next_slot(self.db(), gap_start));
+            if next.flatten().is_some_and(|slot| slot.index() < range.start) {
+                return true;
+            }
+            gap_start = range.end;
+        }
+        false
     }
 
     /// Runs `work` with access to all slots of a database, on a background thread that holds no
@@ -306,6 +320,19 @@ impl AllSlots<'_, '_> {
             tries += usize::from(self.remove_expired(expired, &mut gone) == 0);
         }
         None
+    }
+
+    /// A key of one of these slots, which is chosen in proportion to its keys. O(occupied slots).
+    pub fn key_among(&self, slots: &SlotSet, rng: &mut Rng) -> Option<Vec<u8>> {
+        let mut found = None;
+        let mut left = slots.clone();
+        while found.is_none() {
+            let weight = |slot| if left.contains(slot) { self.visible_len(slot) } else { 0 };
+            let slot = self.weigh_slots(weight, rng)?;
+            self.scan_slot(slot, 1, |entry| found = Some(entry.key().to_vec()));
+            left.remove(slot);
+        }
+        found
     }
 
     /// Deletes the expired keys that an iteration has found, if a lookup would, and returns their

@@ -7,7 +7,6 @@ use super::flow::{Publishing, Reason, Work};
 use super::{Connection, LARGE_OUTPUT, READ_AHEAD_MAX};
 use crate::engine::Progress;
 use crate::resp::Parser;
-use crate::state::ClientFlags;
 
 impl Responder for Connection {
     const RELAYS: bool = false;
@@ -150,10 +149,15 @@ impl Connection {
             || (is_running && self.must_drain() && !self.session.expects_reply())
     }
 
+    /// See [`Session::cancel_wait`](crate::engine::Session::cancel_wait).
+    #[cold]
+    pub(super) fn cancel_wait(&mut self) -> bool {
+        self.session.cancel_wait(&self.context.worker.borrow().server)
+    }
+
     /// The state of a session whose next request waits.
-    fn waiting_work(&self) -> Work {
-        let is_blocked = self.session.client.flags.contains(ClientFlags::UNBLOCKABLE);
-        if is_blocked && self.endpoint.is_abandoned() {
+    fn waiting_work(&mut self) -> Work {
+        if self.endpoint.is_abandoned() && self.cancel_wait() {
             Work::Aborted(Reason::ClientLeft)
         } else if self.session.expects_reply() {
             Work::InProgress

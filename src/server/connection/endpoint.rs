@@ -89,7 +89,7 @@ impl Endpoint {
         }
     }
 
-    /// Whether a gateway has reported that this link's client has left.
+    /// Whether a gateway has asked to close this link if its request blocks.
     pub fn is_abandoned(&self) -> bool {
         matches!(self, Endpoint::Link(link) if link.is_abandoned())
     }

@@ -14,6 +14,7 @@ use crate::cluster::handover::Handover;
 use crate::commands::GETACK;
 use crate::config::kind::ShutdownOn;
 use crate::engine::{monotonic_millis, unix_millis};
+use crate::gateway::CANCEL_WAIT;
 use crate::replication::batching::BATCH_TIME;
 use crate::resp::Value;
 use crate::server::aof;
@@ -32,8 +33,10 @@ use crate::state::{Mail, Server};
 /// The error for SHUTDOWN callers when the shutdown fails or is aborted.
 const SHUTDOWN_FAILED: CmdError = CmdError::text("ERR Errors trying to SHUTDOWN. Check logs.");
 const GATEWAYS_WAIT_MAX: Millis = Millis(2000);
-/// The time in which the gateway's clients can get the replies to their requests in flight.
+/// The time in which the gateway's clients can read their last replies.
 const DRAIN_TIME: Duration = Duration::from_millis(250);
+/// The interval at which an exiting node looks whether its gateway still has connections.
+const DRAIN_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 const PEERS_WAIT_MAX: Millis = Millis(2000);
 /// The time that a cache's replicas get to acknowledge the final offset, even in a SHUTDOWN NOW.
 /// Without it, healthy replicas would lack the last writes, and could not take over.
@@ -400,14 +403,25 @@ impl ControlLoop {
 
     /// Lets the gateway's clients read the replies to the requests that other nodes have run. A
     /// library would send those requests again after the exit. Each connection closes as soon as
-    /// it has its last reply, and its client must not reconnect to this node.
+    /// it has its last reply, and its client must not reconnect to this node. A node that hangs,
+    /// or a client that does not read, delays the exit by at most [`CANCEL_WAIT`].
     pub(super) async fn drain_gateway(&mut self, wakeups: &mut Wakeups<'_>) {
-        if self.server.clients.has_gateway_clients() {
-            self.listeners.close_gateway_ports();
-            self.server.conditions.set(Condition::EXITING, true);
-            wakeups.tick(&self.server, monotonic_millis(), false);
-            tokio::time::sleep(DRAIN_TIME).await;
+        if !self.server.clients.has_gateway_clients() {
+            return;
         }
+        self.listeners.close_gateway_ports();
+        self.server.conditions.set(Condition::EXITING, true);
+        let is_urgent = self.ending.as_ref().is_some_and(|ending| ending.options.now);
+        let deadline = monotonic_millis() + if is_urgent { Millis::ZERO } else { CANCEL_WAIT };
+        loop {
+            let now = monotonic_millis();
+            wakeups.tick(&self.server, now, false);
+            if now >= deadline || !self.server.clients.has_gateway_clients() {
+                break;
+            }
+            tokio::time::sleep(DRAIN_CHECK_INTERVAL).await;
+        }
+        tokio::time::sleep(DRAIN_TIME).await;
     }
 
     /// Cancels the shutdown and resumes service.

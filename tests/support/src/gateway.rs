@@ -1,6 +1,6 @@
 //! Clusters in which every node has a gateway port.
 
-use crate::{Client, TestCluster, TestServer, free_port, shards, tls};
+use crate::{Client, TestCluster, TestServer, eventually, free_port, shards, tls};
 
 pub const SECRET: &str = "the-cluster-secret-of-the-gateway-tests";
 
@@ -26,7 +26,8 @@ pub fn own_directives() -> [String; 4] {
 #[must_use]
 #[track_caller]
 pub fn shards(count: usize, more: &[&str]) -> TestCluster {
-    shards::create((0..3 * count).map(|_| node(&shards::directives(more))).collect())
+    let nodes = (0..3 * count).map(|_| node(&shards::directives(more)));
+    with_known_releases(shards::create(nodes.collect()))
 }
 
 /// Three primaries without replicas. They have the keys `b`, `c` and `a`, in this order.
@@ -34,7 +35,26 @@ pub fn shards(count: usize, more: &[&str]) -> TestCluster {
 #[track_caller]
 pub fn primaries(more: &[&str]) -> TestCluster {
     let more = [&["--min-replicas-to-ack", "0"], more].concat();
-    TestCluster::joined((0..3).map(|_| node(&shards::directives(&more))).collect())
+    let nodes = (0..3).map(|_| node(&shards::directives(&more)));
+    with_known_releases(TestCluster::joined(nodes.collect()))
+}
+
+#[track_caller]
+fn with_known_releases(cluster: TestCluster) -> TestCluster {
+    wait_for_releases(&cluster.nodes);
+    cluster
+}
+
+/// Waits until each node knows that all nodes run its own release, and so uses no fallback.
+#[track_caller]
+pub fn wait_for_releases(nodes: &[TestServer]) {
+    let knows = |node: &TestServer| {
+        let info = node.client().run("INFO server cluster").text();
+        let field = |name: &str| info.lines().find_map(|line| line.strip_prefix(name));
+        let own = field("redpoll_version:").zip(field("cluster_oldest_release:"));
+        own.is_some_and(|(version, oldest)| version.starts_with(oldest))
+    };
+    eventually("the nodes know each other's releases", || nodes.iter().all(knows));
 }
 
 /// # Panics

@@ -31,9 +31,21 @@ pub(super) const LATENCIES: &[Field] = &[each(
 .cumulative()
 .on_gateway(Rule::Max)];
 
-pub(super) const CLUSTER: &[Field] =
-    &[gauge("cluster_enabled", "The setting `cluster-enabled`.", |it| it.view.is_some().into())
-        .on_gateway(Rule::Fixed("0"))];
+pub(super) const CLUSTER: &[Field] = &[
+    gauge("cluster_enabled", "The setting `cluster-enabled`.", |it| it.view.is_some().into())
+        .on_gateway(Rule::Fixed("0")),
+    each(
+        "cluster_oldest_release",
+        "In a cluster: the oldest release that a node may run, such as `0.7`. Features that need \
+         a later one on other nodes wait for it.",
+        |lines, it| {
+            if let Some(view) = &it.server.cluster {
+                lines.put("cluster_oldest_release", view.load().oldest_release);
+            }
+        },
+    )
+    .on_gateway(Rule::Omitted),
+];
 
 pub(super) const HOT_KEYS: &[Field] = &[each(
     "hotkeys-tracking-active",

@@ -127,6 +127,25 @@ impl Gateway {
         is_readable
     }
 
+    /// Ends the home session if its request is blocked or paused. The router then loses that link.
+    #[cold]
+    pub(super) fn cancel_home(&mut self) {
+        if self.router.links[HOME].has_parts() && self.home.cancel_wait() {
+            self.home.runnable = true;
+            self.is_due = true;
+        }
+    }
+
+    /// Ends the home session if it waits for the end of the pause with which its node shuts down.
+    #[cold]
+    pub(super) fn end_paused_home(&mut self) {
+        if self.home.session.is_paused() && self.home_output.is_none() {
+            self.with_router(|router, cx| router.leave_home(cx));
+            self.home.runnable |= self.home.cancel_wait();
+            self.is_due = true;
+        }
+    }
+
     /// Whether the home session waits in a blocking command or in WAIT.
     pub(super) fn is_home_blocked(&self) -> bool {
         self.home.session.client.flags.contains(ClientFlags::UNBLOCKABLE)

@@ -254,8 +254,7 @@ impl Gateway {
         Ok(())
     }
 
-    /// Tells the nodes of the request in flight that its client has left, so that they close their
-    /// links if it blocks.
+    /// Asks the nodes of the request in flight to close their links if it blocks.
     #[cold]
     pub(super) fn abandon_links(&self) {
         let busy = self.router.links.iter().filter(|link| link.has_parts());

@@ -138,6 +138,9 @@ impl Responder for Gateway {
 
     #[inline]
     fn note_mail(&mut self) {
+        if self.home.session.client.shared.is_redirect_target.load(Ordering::Relaxed) {
+            self.router.become_redirect_target();
+        }
         self.is_due = true;
     }
 
@@ -171,8 +174,11 @@ impl Responder for Gateway {
                 Work::Finished(self.reason_to_close())
             }
             Next::Close => Work::Aborted(self.reason_to_close()),
-            Next::CloseIfBlocked if self.is_home_blocked() => Work::Aborted(Reason::ClientLeft),
-            Next::CloseIfBlocked => {
+            Next::Cancel if self.home.peer.has_left() && self.is_home_blocked() => {
+                Work::Aborted(Reason::ClientLeft)
+            }
+            Next::Cancel => {
+                self.cancel_home();
                 self.abandon_links();
                 Work::InProgress
             }
@@ -192,7 +198,8 @@ impl Responder for Gateway {
         self.router.out.borrow(&mut self.home.context.buffers.borrow_mut());
         self.follow_cluster();
         self.follow_users();
-        if self.home.context.gateways.is_exiting() {
+        let is_exiting = self.home.context.gateways.is_exiting();
+        if is_exiting {
             self.router.stop();
         }
         let mut has_moved = true;
@@ -216,6 +223,9 @@ impl Responder for Gateway {
             if !self.is_due || is_out_of_time || has_enough || self.router.has_steps() {
                 break;
             }
+        }
+        if is_exiting {
+            self.end_paused_home();
         }
         // Large output must be counted at once.
         self.has_small_output() && !self.router.is_busy() && self.home_output.is_none()
@@ -376,7 +386,8 @@ impl Gateway {
         self.count_waiting(false);
         self.close_links();
         let context = Rc::clone(&self.home.context);
-        let stats = &context.worker.borrow().server.stats.gateway;
+        let server = &context.worker.borrow().server;
+        let stats = &server.stats.gateway;
         let counter = match self.router.closure() {
             _ if context.gateways.is_isolated() => Some(&stats.closed_isolated),
             _ if self.home.peer.has_left() => None,
@@ -390,6 +401,9 @@ impl Gateway {
         };
         if let Some(counter) = counter {
             counter.fetch_add(1, Ordering::Relaxed);
+        }
+        if counter.is_some() || context.gateways.is_exiting() {
+            server.tracking.lose_target(&self.home.session.client.shared);
         }
         self.home.progress = Progress::Closing;
         if !matches!(self.router.closure(), Some(Closure::SteppedAside | Closure::MissedMessages)) {

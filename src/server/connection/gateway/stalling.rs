@@ -2,8 +2,9 @@
 //!
 //! A library sends its whole pipeline again if the connection closes before the last reply. So a
 //! connection closes between two pipelines, where no write can run twice, and not within a
-//! transaction or a blocking command. A connection that many callers share may never pause. It
-//! closes between two rounds instead, where each request has either its reply or no effect.
+//! transaction. A blocked request is cancelled. A connection that many callers share may never
+//! pause. It closes between two rounds instead, where each request has either its reply or no
+//! effect.
 
 use std::cell::Cell;
 
@@ -48,7 +49,8 @@ impl Gateway {
     #[cold]
     fn step_aside(&mut self) {
         let stalls = self.home.context.gateways.stalls.get();
-        let has_paused = self.home.awaits_input && self.router.is_at_rest();
+        let has_paused =
+            self.home.awaits_input && (self.router.is_at_rest() || self.router.is_only_blocked());
         if has_paused || stalls.wrapping_sub(self.stalls_before) >= STALLS_MAX {
             self.stalls_before = stalls;
             self.router.step_aside();

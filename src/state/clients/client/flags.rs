@@ -4,7 +4,7 @@ use bitflags::bitflags;
 
 bitflags! {
     /// A connection's role, state and options.
-    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+    #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
     pub struct ClientFlags: u32 {
         /// READONLY: reads may be served from a replica.
         const READONLY = 1 << 0;

@@ -88,19 +88,25 @@ pub struct Client {
     pub defers_kill: bool,
 }
 
-/// A gateway's hint that keeps the reply of a SINTER short.
+/// A gateway's hint that keeps the reply of a SINTER short, or limits a command on all keys.
 #[derive(Debug)]
 pub enum Narrowing {
     /// If each set has more members than this, the reply is the size of the smallest.
     Size(usize),
     /// The reply has only members that are among these arguments.
     Among(OwnedRequest),
+    /// The encoded set of slots for which the command runs.
+    Scope(Box<[u8]>),
 }
 
 impl Narrowing {
     #[must_use]
     pub fn heap_bytes(&self) -> usize {
-        if let Narrowing::Among(members) = self { members.heap_bytes() } else { 0 }
+        match self {
+            Narrowing::Size(_) => 0,
+            Narrowing::Among(members) => members.heap_bytes(),
+            Narrowing::Scope(encoded) => encoded.len(),
+        }
     }
 }
 

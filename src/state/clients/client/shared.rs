@@ -78,6 +78,10 @@ pub struct ClientShared {
     pub redirect_shown: AtomicU64,
     pub redirect_broken: AtomicBool,
     pub redirect_notified: AtomicBool,
+    /// `redirect` is the public ID of a gateway's client, which may have no session here yet.
+    pub redirect_is_relayed: AtomicBool,
+    /// For a gateway's client: another client has redirected its invalidations to this one.
+    pub is_redirect_target: AtomicBool,
     /// The memory that the registry has counted for this client, unless it is `is_uncounted`.
     pub(in crate::state) counted_memory: AtomicU64,
     pub(in crate::state) is_uncounted: AtomicBool,
@@ -231,6 +235,8 @@ impl ClientShared {
             redirect: AtomicU64::new(0),
             redirect_broken: AtomicBool::new(false),
             redirect_notified: AtomicBool::new(false),
+            redirect_is_relayed: AtomicBool::new(false),
+            is_redirect_target: AtomicBool::new(false),
             counted_memory: AtomicU64::new(0),
             is_uncounted: AtomicBool::new(false),
             killed: AtomicBool::new(false),

@@ -7,6 +7,9 @@
 //!
 //! Clients in broadcasting mode are not in the table. They get an invalidation for every changed
 //! key with one of their prefixes, once per batch.
+//!
+//! A *relayed* redirect names a gateway's client, and reaches whichever session that client has on
+//! this node. Without one, the invalidation is dropped: the client's router reports that gap.
 
 mod readers;
 
@@ -30,6 +33,11 @@ const CHANNEL: &[u8] = b"__redis__:invalidate";
 /// The maximum number of keys evicted from the table that one message invalidates.
 const PUSHED_OUT_AT_ONCE: usize = 1024;
 
+/// The kind of the push that reports that the target of a redirect has closed.
+pub const BROKEN_PUSH: &[u8] = b"tracking-redir-broken";
+/// The kind of the push that tells a router that another gateway has closed that target.
+pub const LOST_PUSH: &[u8] = b"tracking-target-lost";
+
 /// The client ID for changes that no client made, such as expiry and eviction.
 pub const NO_CLIENT: u64 = 0;
 
@@ -51,12 +59,15 @@ pub struct Tracking {
 }
 
 /// The options of CLIENT TRACKING ON.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct TrackingOptions {
     /// BCAST, OPTIN, OPTOUT and NOLOOP.
     pub flags: ClientFlags,
     /// The ID of the client that receives the invalidations instead, or 0.
     pub redirect: u64,
+    pub is_relayed: bool,
+    /// The recipient has missed this node's invalidations so far, and must drop its cache.
+    pub ends_gap: bool,
     pub prefixes: Vec<Box<[u8]>>,
 }
 
@@ -87,23 +98,32 @@ impl Tracking {
 
     /// Turns tracking on for a connection, or changes how it is done.
     pub fn start(&self, clients: &Registry, client: &mut Client, options: TrackingOptions) {
-        if !client.flags.contains(ClientFlags::TRACKING) {
+        let is_new = !client.flags.contains(ClientFlags::TRACKING);
+        if is_new {
             self.clients.fetch_add(1, Ordering::AcqRel);
         }
         client.set(FLAGS, false);
         client.set(options.flags.union(ClientFlags::TRACKING), true);
         let shown = clients.get(options.redirect).map_or(options.redirect, |it| it.public_id());
         client.shared.redirect_shown.store(shown, Ordering::Relaxed);
+        client.shared.redirect_is_relayed.store(options.is_relayed, Ordering::Relaxed);
         self.redirect(&client.shared, options.redirect);
-        if options.redirect != 0 && target(clients, options.redirect).is_none() {
+        let needs_target = options.redirect != 0 && !options.is_relayed;
+        if needs_target && target(clients, options.redirect).is_none() {
             // The target has just closed, possibly before it could see this redirect.
             redirect_is_broken(&client.shared);
         }
-        if options.prefixes.is_empty() {
-            return;
+        if !options.prefixes.is_empty() {
+            self.add_prefixes(client, options.prefixes);
         }
+        if is_new && options.ends_gap {
+            Invalidation::of_all().send(clients, &client.shared);
+        }
+    }
+
+    fn add_prefixes(&self, client: &mut Client, prefixes: Vec<Box<[u8]>>) {
         let mut all = self.prefixes.write();
-        for prefix in options.prefixes {
+        for prefix in prefixes {
             if client.prefixes.insert(prefix.clone()) {
                 let listeners = all.entry(prefix).or_default();
                 listeners.insert(client.shared.id, Arc::clone(&client.shared));
@@ -153,15 +173,32 @@ impl Tracking {
 
     /// Handles a closing connection. Clients that redirect to it are notified, because their
     /// pending invalidations are lost.
-    pub fn stop(&self, client: &mut Client) {
+    pub fn stop(&self, clients: &Registry, client: &mut Client) {
+        // The session may end while the application keeps its connection, or does not notice.
+        if client.flags.contains(ClientFlags::TRACKING) && is_relayed(&client.shared) {
+            Invalidation::of_all().send(clients, &client.shared);
+        }
         self.turn_off(client);
         client.set(ClientFlags::GONE, true);
-        let Some((id, those)) = self.redirecting.remove(&client.shared.id) else { return };
-        for other in those.into_values() {
-            if other.redirect.load(Ordering::Relaxed) == id {
-                redirect_is_broken(&other);
-            }
+        self.take_redirecting(client.shared.id).for_each(|other| redirect_is_broken(&other));
+    }
+
+    /// Handles a gateway's client that its gateway closes. One server would close the clients that
+    /// redirect to it too, so their routers get a notice.
+    pub fn lose_target(&self, client: &ClientShared) {
+        if client.is_redirect_target.load(Ordering::Relaxed) {
+            let readers = self.take_redirecting(client.id);
+            readers.for_each(|other| match is_relayed(&other) {
+                true => post_notice(&other, LOST_PUSH),
+                false => redirect_is_broken(&other),
+            });
         }
+    }
+
+    /// Removes the clients that redirect to this ID.
+    fn take_redirecting(&self, id: u64) -> impl Iterator<Item = Arc<ClientShared>> {
+        let those = self.redirecting.remove(&id).into_iter().flat_map(|it| it.1.into_values());
+        those.filter(move |other| other.redirect.load(Ordering::Relaxed) == id)
     }
 
     /// Remembers that a connection has read a key. Call it with the key's slot locked.
@@ -326,6 +363,11 @@ impl Invalidation {
         client: &Arc<ClientShared>,
     ) -> Option<(Arc<ClientShared>, Arc<Value>)> {
         let redirect = client.redirect.load(Ordering::Relaxed);
+        if is_relayed(client) {
+            // The target's router knows its protocol and subscriptions.
+            let push = self.push.get_or_init(|| self.with(&[b"invalidate"]));
+            return Some((clients.named(redirect)?, Arc::clone(push)));
+        }
         let target =
             if redirect == 0 { Some(Arc::clone(client)) } else { target(clients, redirect) };
         let Some(target) = target else {
@@ -369,15 +411,37 @@ fn target(clients: &Registry, id: u64) -> Option<Arc<ClientShared>> {
     clients.get(id).filter(|target| !target.flags().contains(ClientFlags::GONE))
 }
 
-/// Marks a client's redirect as broken, and notifies it once if it uses RESP3.
-fn redirect_is_broken(client: &ClientShared) {
-    let target = client.redirect_shown.load(Ordering::Relaxed);
-    client.redirect_broken.store(true, Ordering::Relaxed);
-    if speaks_resp3(client) && !client.redirect_notified.swap(true, Ordering::Relaxed) {
-        let name = Value::Bulk(Bytes::from_static(b"tracking-redir-broken"));
-        let message = Value::Push(vec![name, Value::Int(target as i64)]);
-        client.post(Mail::Push(Arc::new(message)));
+fn is_relayed(client: &ClientShared) -> bool {
+    client.redirect_is_relayed.load(Ordering::Relaxed)
+}
+
+/// Tells the gateway's client with this ID that it is the target of a redirect. Returns false if
+/// this node's gateway has no such client.
+#[must_use]
+pub fn notify_target(clients: &Registry, id: u64) -> bool {
+    let is_gateway_client =
+        |it: &Arc<ClientShared>| it.flags().contains(ClientFlags::GATEWAY) && !it.is_gateway_link();
+    let Some(client) = target(clients, id).filter(is_gateway_client) else { return false };
+    if !client.is_redirect_target.swap(true, Ordering::Relaxed) {
+        client.post(Mail::Recheck);
     }
+    true
+}
+
+/// Marks a client's redirect as broken, and notifies it once if it uses RESP3 or has a router.
+fn redirect_is_broken(client: &ClientShared) {
+    client.redirect_broken.store(true, Ordering::Relaxed);
+    let reads_pushes = speaks_resp3(client) || is_relayed(client);
+    if reads_pushes && !client.redirect_notified.swap(true, Ordering::Relaxed) {
+        post_notice(client, BROKEN_PUSH);
+    }
+}
+
+/// Sends a client a push of this kind, with the ID of its redirect's target.
+fn post_notice(client: &ClientShared, kind: &'static [u8]) {
+    let target = client.redirect_shown.load(Ordering::Relaxed);
+    let notice = vec![Value::Bulk(Bytes::from_static(kind)), Value::Int(target as i64)];
+    client.post(Mail::Push(Arc::new(Value::Push(notice))));
 }
 
 /// The clients among `readers` that still track the keys that they read.

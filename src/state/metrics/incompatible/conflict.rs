@@ -30,8 +30,6 @@ pub enum Reason {
     NoCluster,
     /// SWAPDB, or SELECT of a database beyond `cluster-databases`.
     Database,
-    /// CLIENT TRACKING redirects to another connection.
-    Redirect,
     /// A RENAME across slots could lose a key that may not be evicted.
     NotEvictable,
     /// A deleting script in steps would have to delete a protected key twice.
@@ -39,14 +37,13 @@ pub enum Reason {
 }
 
 impl Reason {
-    const ALL: [Reason; 9] = [
+    const ALL: [Reason; 8] = [
         Reason::SeveralSlots,
         Reason::UndeclaredKey,
         Reason::AllShards,
         Reason::SortPattern,
         Reason::NoCluster,
         Reason::Database,
-        Reason::Redirect,
         Reason::NotEvictable,
         Reason::NotStepwise,
     ];
@@ -61,7 +58,6 @@ impl Reason {
             Reason::SortPattern => "sort-pattern",
             Reason::NoCluster => "no-cluster",
             Reason::Database => "database",
-            Reason::Redirect => "redirect",
             Reason::NotEvictable => "not-evictable",
             Reason::NotStepwise => "not-stepwise",
         }
@@ -80,11 +76,7 @@ impl Reason {
             | Reason::UndeclaredKey
             | Reason::NotEvictable
             | Reason::NotStepwise => "CROSSSLOT",
-            Reason::AllShards
-            | Reason::SortPattern
-            | Reason::NoCluster
-            | Reason::Database
-            | Reason::Redirect => "ERR",
+            Reason::AllShards | Reason::SortPattern | Reason::NoCluster | Reason::Database => "ERR",
         }
     }
 }

@@ -157,10 +157,6 @@ fn explain(kind: &RequestKind) -> Explanation {
             "Several shards serve only cluster-databases, and have no SWAPDB",
             "raise cluster-databases on all nodes, or move the application to a single shard",
         ),
-        Some(Reason::Redirect) => (
-            "Invalidations cannot be redirected to another connection",
-            "use RESP3 without REDIRECT, or move the application to a single shard",
-        ),
         Some(Reason::NotEvictable) => (
             "The keys are in several slots, and the key may not be evicted",
             "give the keys the same {hash tag}, or let their database's policy evict them",
