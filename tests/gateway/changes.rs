@@ -101,13 +101,16 @@ fn fence_keeps_the_order_in_a_half_moved_slot() {
     wait_for(&nodes[1], "gateway_waiting_clients", 1);
     own.check(&format!("GET a => 1\nMIGRATE 127.0.0.1 {} a 0 60000 => +OK", nodes[0].port()));
     waiting.check("=> [\"1\", \"2\"]\n=> +OK\nGET a => 3");
-    // The target flushes only after the source has.
+    // The target flushes again after the source has.
     own.check("CLIENT PAUSE 3600000 WRITE => +OK");
     send(&mut waiting, "FLUSHALL");
     wait_for(&nodes[2], "blocked_clients", 1);
-    nodes[0].client().check("DBSIZE => 2");
+    let mut importing = nodes[0].client();
+    eventually("the target has flushed", || importing.run("DBSIZE").int() == 0);
+    importing.check("ASKING => +OK\nSET {a}late 1 => +OK");
     own.check("CLIENT UNPAUSE => +OK");
-    waiting.check("=> +OK\nDBSIZE => 0");
+    waiting.check("=> +OK");
+    importing.check("DBSIZE => 0");
 }
 
 #[test]
