@@ -146,6 +146,7 @@ impl Interpreter {
     ///
     /// # Errors
     /// If the script does not compile, or raises an error.
+    #[inline]
     pub fn run(
         &mut self,
         script: &Script<'_>,
@@ -153,7 +154,33 @@ impl Interpreter {
         out: &mut Encoder,
         on_error: &mut dyn FnMut(&[u8]),
     ) -> Result<(), ScriptError> {
-        let chunk = self.chunk(script.sha, script.body);
+        self.run_cached_as(script.sha, script, host, out, on_error)
+    }
+
+    /// Like [`Interpreter::run`], for a script whose body is [marked](super::Deleting::mark). Its
+    /// compiled form is cached beside that of the original.
+    ///
+    /// # Errors
+    /// As [`Interpreter::run`].
+    pub fn run_marked(
+        &mut self,
+        script: &Script<'_>,
+        host: &mut dyn Host,
+        out: &mut Encoder,
+        on_error: &mut dyn FnMut(&[u8]),
+    ) -> Result<(), ScriptError> {
+        self.run_cached_as(script.sha.map(|byte| !byte), script, host, out, on_error)
+    }
+
+    fn run_cached_as(
+        &mut self,
+        cache_key: Sha,
+        script: &Script<'_>,
+        host: &mut dyn Host,
+        out: &mut Encoder,
+        on_error: &mut dyn FnMut(&[u8]),
+    ) -> Result<(), ScriptError> {
+        let chunk = self.chunk(cache_key, script.body);
         let chunk = chunk.map_err(|error| ScriptError::new(error.wire().into_owned()))?;
         self.pool.refresh(self.lua.json_settings());
         let result = self.lua.with_host(host, |frame| {

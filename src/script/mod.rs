@@ -23,7 +23,7 @@ pub use functions::{Arguments, Change, Directory, Function, Libraries, Library, 
 pub use interpreter::{Interpreter, Script, ScriptError, Sha, hex_digest};
 pub use pool_state::PoolState;
 pub use profile::ScriptProfile;
-pub use proof::{CallSite, Cleanup, CommandKeys, Proof};
+pub use proof::{CallSite, Cleanup, CommandKeys, Deleting, Proof};
 pub use random::Random;
 
 use std::time::Duration;
@@ -64,11 +64,6 @@ pub trait Host {
     /// # Errors
     /// The command's error, or the reason why the script may not run it.
     fn call(&mut self, request: &OwnedRequest, reply: &mut Encoder) -> Result<(), CmdError>;
-
-    /// Where the host wants the line of each call's source, before that call.
-    fn line_of_call(&mut self) -> Option<&mut u32> {
-        None
-    }
 
     /// Whether the latest command has run, although a stricter server would have refused it. The
     /// interpreter then calls [`Host::settle_waived_error`].

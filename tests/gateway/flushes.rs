@@ -87,8 +87,11 @@ fn only_calls_whose_replies_are_discarded_share_a_request() {
     let nodes = cache(&[]);
     let mut client = client(&nodes[0]);
     let names: Vec<_> = (0..1001).map(|number| format!("{{a}}{number}")).collect();
-    for (call, requests) in [("redis.call('DEL', name)", 2), ("n = redis.call('DEL', name)", 1001)]
-    {
+    for (call, requests) in [
+        ("redis.call('DEL', name)", 2),
+        ("local call = redis.call if n then n = call('DEL', name) else call('DEL', name) end", 2),
+        ("n = redis.call('DEL', name)", 1001),
+    ] {
         fill(&mut client, "{a}", names.len());
         let before = calls(&nodes, "del");
         let script = format!("local n for _, name in ipairs(ARGV) do {call} end");

@@ -293,7 +293,7 @@ fn endless_script_delays_no_other_client_and_ends_at_its_deadline() {
 fn worker_runs_64_scripts_and_ends_those_of_killed_clients() {
     let nodes = cache(&[]);
     let mut other = client(&nodes[0]);
-    let script = "redis.call('DEL', ARGV[1]) redis.call('DEL', 'a')";
+    let script = "redis.call('DEL', ARGV[1]) return redis.call('DEL', 'a')";
     other.check("GET a => null");
     nodes[2].pause();
     let start = |number: usize| {

@@ -152,9 +152,6 @@ fn run(frame: &mut Frame<'_>, buffers: &mut Buffers, raises: bool) -> Outcome {
     reply.clear();
     reply.set_proto(frame.proto());
     reply.set_limit(frame.transfer_bytes_max());
-    if frame.host().line_of_call().is_some() {
-        report_line(frame);
-    }
     let result = frame.host().call(request, reply);
     if frame.host().has_waived_error() {
         let is_caught = !raises || frame.is_in_pcall()?;
@@ -176,15 +173,6 @@ fn run(frame: &mut Frame<'_>, buffers: &mut Buffers, raises: bool) -> Outcome {
         None => push_reply(frame, &std::mem::take(reply).into_bytes())?,
     }
     Ok(1)
-}
-
-/// Tells the host the line from which the script calls a command.
-#[cold]
-fn report_line(frame: &mut Frame<'_>) {
-    let line = frame.place(1).and_then(|(_, line)| u32::try_from(line).ok());
-    if let Some(wanted) = frame.host().line_of_call() {
-        *wanted = line.unwrap_or(0);
-    }
 }
 
 /// The argument up to its first NUL, if there is exactly one and it is a string.

@@ -1,12 +1,17 @@
-//! The analysis of *deleting scripts*: those that only list keys and remove data.
+//! *Deleting scripts*: those that only list keys and remove data.
 //!
-//! The analysis looks only at tokens, and a script can evade it, for example by computing the name
-//! `call`. So the gateway checks each command again when the script calls it.
-
-use std::collections::BTreeMap;
+//! A script can hide a call from this test, for example in code that it compiles. So the gateway
+//! checks each command again when the script calls it.
+//!
+//! A call whose reply the script discards may wait for a batch. To recognize such a call, the
+//! gateway runs a *marked* copy of the source, in which the call prefixes its command's name with
+//! the number of its site. The marks add no line, so errors name the lines of the original.
 
 use super::CommandKeys;
-use super::lexer::{Lexer, Token};
+use super::sites::Calls;
+
+/// Ends the number in a marked name. It is a control character, which no command's name has.
+const MARK_END: u8 = 0x1f;
 
 /// What a command of deleting scripts does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,119 +27,63 @@ pub enum Cleanup {
 /// The facts about a deleting script.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Deleting {
-    /// The sorted call sites that need no reply, each as its line and its command's name.
-    discarding: Box<[(u32, Box<[u8]>)]>,
+    /// For each call that needs no reply, the offset of its command's name in the source, in
+    /// ascending order.
+    discarding: Box<[usize]>,
     has_removal: bool,
 }
 
-/// A call in the source.
-struct Site {
-    cleanup: Cleanup,
-    /// The call is a statement, and no other call of its command is on its line.
-    is_discarded: bool,
-    /// It is a `call`, whose error ends the script unless the script catches it.
-    raises: bool,
-}
-
 impl Deleting {
-    /// `None` unless the script has at least one `.call` or `.pcall`, and the first argument of
-    /// each is a literal that names a command of deleting scripts.
-    pub(super) fn of(body: &[u8], commands: &dyn CommandKeys) -> Option<Deleting> {
-        let mut tokens = Lexer::new(body);
-        let mut lines = Lines { body, offset: 0, line: 1 };
-        let mut sites = BTreeMap::new();
-        // The last one is the token before the current one.
-        let mut before = [Token::End; 3];
-        let mut open_tables = 0_usize;
-        let mut catches_errors = false;
-        while let Some(token) = tokens.next() {
-            match (before[2], token) {
-                (Token::Symbol("."), Token::Name(function @ (b"call" | b"pcall"))) => {
-                    let (name, line) = read_call(tokens.clone(), &mut lines)?;
-                    let site = Site {
-                        cleanup: commands.cleanup_by(name)?,
-                        is_discarded: matches!(before[1], Token::Name(_))
-                            && precedes_statement(before[0], open_tables > 0)
-                            && !sites.contains_key(&(line, name)),
-                        raises: function == b"call",
-                    };
-                    sites.insert((line, name), site);
-                }
-                (_, Token::String(Some(b"call" | b"pcall"))) => return None,
-                (_, Token::Name(b"pcall" | b"xpcall" | b"coroutine")) => catches_errors = true,
-                (_, Token::Symbol("{")) => open_tables += 1,
-                (_, Token::Symbol("}")) => open_tables = open_tables.saturating_sub(1),
-                _ => {}
-            }
-            before = [before[1], before[2], token];
+    /// `None` unless the script has at least one call, and each names a command of deleting scripts
+    /// with a literal.
+    pub(super) fn of(calls: &Calls<'_>, commands: &dyn CommandKeys) -> Option<Deleting> {
+        if calls.sites.is_empty() || calls.has_escaped_function {
+            return None;
         }
-        let has_lines = Lines::can_count(body);
-        let needs_no_reply = |site: &Site| match site.cleanup {
-            Cleanup::Listing => false,
-            Cleanup::Deletion => site.is_discarded,
-            // Only this kind has an error that a script may catch: WRONGTYPE.
-            Cleanup::Removal => site.is_discarded && site.raises && !catches_errors,
-        };
-        let discarding = sites.iter().filter(|(_, site)| has_lines && needs_no_reply(site));
-        (!sites.is_empty()).then(|| Deleting {
-            discarding: discarding.map(|(&(line, name), _)| (line, name.into())).collect(),
-            has_removal: sites.values().any(|site| site.cleanup == Cleanup::Removal),
-        })
+        let mut discarding = Vec::new();
+        let mut has_removal = false;
+        for site in &calls.sites {
+            let cleanup = commands.cleanup_by(site.name()?)?;
+            has_removal |= cleanup == Cleanup::Removal;
+            let may_wait = match cleanup {
+                Cleanup::Listing => false,
+                Cleanup::Deletion => true,
+                // Only this kind has an error that a script may catch: WRONGTYPE.
+                Cleanup::Removal => !(site.is_protected || calls.catches_errors),
+            };
+            // Another function than `redis.call` would see the mark.
+            let needs_no_reply = may_wait && site.is_statement && site.is_certain();
+            discarding.extend(site.name_at.filter(|_| needs_no_reply));
+        }
+        // The parser lists a call after the calls in its arguments.
+        discarding.sort_unstable();
+        Some(Deleting { discarding: discarding.into(), has_removal })
     }
 
-    /// The number of the call site on this line, if the script does not need its reply.
+    /// The marked copy of the `body` that these facts describe.
     #[must_use]
-    pub fn discarding_site(&self, line: u32, command: &[u8]) -> Option<usize> {
-        self.discarding.binary_search_by(|it| (it.0, &it.1[..]).cmp(&(line, command))).ok()
+    pub fn mark(&self, body: &[u8]) -> Vec<u8> {
+        let mut marked = Vec::with_capacity(body.len());
+        let mut copied = 0;
+        for (site, &at) in self.discarding.iter().enumerate() {
+            marked.extend_from_slice(&body[copied..at]);
+            marked.extend_from_slice(format!("'{site}{}'..", char::from(MARK_END)).as_bytes());
+            copied = at;
+        }
+        marked.extend_from_slice(&body[copied..]);
+        marked
+    }
+
+    /// Splits a marked name into the number of its site and the command's name.
+    #[must_use]
+    pub fn read_mark(name: &[u8]) -> Option<(usize, &[u8])> {
+        let end = name.iter().position(|&byte| byte == MARK_END)?;
+        Some((str::from_utf8(&name[..end]).ok()?.parse().ok()?, &name[end + 1..]))
     }
 
     /// Whether the script names a [`Cleanup::Removal`].
     #[must_use]
     pub fn has_removal(&self) -> bool {
         self.has_removal
-    }
-}
-
-/// Reads the start of an argument list. Returns its first argument if that is a literal, and the
-/// line of the parenthesis, which Lua takes for the line of the call.
-fn read_call<'a>(mut tokens: Lexer<'a>, lines: &mut Lines<'_>) -> Option<(&'a [u8], u32)> {
-    let opening = tokens.next()?;
-    let line = lines.advance(tokens.bytes_left());
-    match [opening, tokens.next()?, tokens.next()?] {
-        [Token::Symbol("("), Token::String(name), Token::Symbol("," | ")")] => Some((name?, line)),
-        _ => None,
-    }
-}
-
-/// Whether a name behind this token begins a statement. Two operands in a row cannot belong to one
-/// expression.
-fn precedes_statement(token: Token<'_>, is_in_table: bool) -> bool {
-    match token {
-        Token::End | Token::Name(_) | Token::String(_) | Token::Number(_) => true,
-        Token::Symbol("do" | "then" | "else" | "end" | "repeat") => true,
-        Token::Symbol(")" | "]" | "}" | "nil" | "true" | "false" | "...") => true,
-        Token::Symbol(";") => !is_in_table,
-        Token::Symbol(_) | Token::Invalid => false,
-    }
-}
-
-/// A counter of the lines up to ascending positions.
-struct Lines<'a> {
-    body: &'a [u8],
-    offset: usize,
-    line: u32,
-}
-
-impl Lines<'_> {
-    /// Whether each line ends with a line feed. Lua also counts a lone carriage return.
-    fn can_count(body: &[u8]) -> bool {
-        body.windows(2).all(|pair| pair[0] != b'\r' || pair[1] == b'\n')
-    }
-
-    fn advance(&mut self, bytes_left: usize) -> u32 {
-        let end = self.body.len() - bytes_left;
-        let passed = &self.body[std::mem::replace(&mut self.offset, end)..end];
-        self.line += passed.iter().map(|&byte| u32::from(byte == b'\n')).sum::<u32>();
-        self.line
     }
 }

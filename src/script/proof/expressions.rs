@@ -1,5 +1,6 @@
 //! The analysis of expressions.
 
+use super::calls::Arguments;
 use super::conditions::Condition;
 use super::lexer::Token;
 use super::statements::Analysis;
@@ -11,27 +12,41 @@ pub enum Place<'a> {
     Local(Value<'a>),
     /// A table and an index.
     Field(Value<'a>, Value<'a>),
-    /// The result of a call or of parentheses, or a global. A closed script assigns to none of
-    /// these.
+    /// The result of the call site with this index.
+    Reply(usize),
+    /// The result of another call or of parentheses, or a global. The sandbox refuses an
+    /// assignment to a global.
     Temporary(Value<'a>),
+}
+
+/// The predefined condition that a value of this kind violates when it escapes.
+fn broken_by_escape(kind: Kind<'_>) -> Option<Condition> {
+    Some(match kind {
+        Kind::Input(Input::Keys) | Kind::Iterator(Input::Keys) => Condition::KEYS_UNCHANGED,
+        Kind::Input(Input::Argv) | Kind::Iterator(Input::Argv) => Condition::ARGV_UNCHANGED,
+        Kind::Redis => Condition::TABLE_FOLLOWED,
+        Kind::Call { is_certain: true, .. } => Condition::FUNCTIONS_FOLLOWED,
+        Kind::Call { is_certain: false, .. } => Condition::FIELDS_FOLLOWED,
+        _ => return None,
+    })
 }
 
 impl<'a> Analysis<'a> {
     /// Records that the analysis loses track of a value, so that any code may change or call it.
     pub fn escape(&mut self, value: Value<'a>) {
-        match value.kind {
-            Kind::Input(input) | Kind::Iterator(input) => self.conditions.violate(match input {
-                Input::Keys => Condition::KEYS_UNCHANGED,
-                Input::Argv => Condition::ARGV_UNCHANGED,
-            }),
-            Kind::Redis | Kind::Call => self.conditions.violate(Condition::ALWAYS),
-            Kind::Function(index) => {
-                for parameter in std::mem::take(&mut self.functions[index]) {
-                    self.conditions.violate(parameter);
-                }
-            }
-            _ => {}
+        let parameters = match value.kind {
+            Kind::Function(index) => std::mem::take(&mut self.functions[index]),
+            _ => Vec::new(),
+        };
+        for condition in parameters.into_iter().chain(broken_by_escape(value.kind)) {
+            self.conditions.violate(condition);
         }
+    }
+
+    /// Records that KEYS, ARGV or `redis.call` escapes unless `condition` holds.
+    pub fn escape_unless(&mut self, condition: Condition, value: Value<'a>) {
+        let followed = broken_by_escape(value.kind).expect("the script has not defined the value");
+        self.conditions.depend(followed, condition);
     }
 
     pub fn escape_all(&mut self, values: &[Value<'a>]) {
@@ -50,14 +65,19 @@ impl<'a> Analysis<'a> {
 
     /// A list of expressions. Only the last one can be variadic.
     pub fn expressions(&mut self) -> Option<Vec<Value<'a>>> {
-        let mut values = Vec::new();
+        self.located_expressions().map(|list| list.values)
+    }
+
+    fn located_expressions(&mut self) -> Option<Arguments<'a>> {
+        let mut list = Arguments::default();
         loop {
+            list.offsets.push(self.offset);
             let value = self.expression()?;
             if !self.accept(",") {
-                values.push(value);
-                return Some(values);
+                list.values.push(value);
+                return Some(list);
             }
-            values.push(self.first_result(value));
+            list.values.push(self.first_result(value));
         }
     }
 
@@ -168,10 +188,12 @@ impl<'a> Analysis<'a> {
 
     pub fn variable(&mut self) -> Option<Place<'a>> {
         let name = self.name()?;
-        match self.locals.get(name) {
-            Some(&variable) => Some(Place::Local(variable)),
-            None => Value::of_global(name).map(Place::Temporary),
+        if let Some(&variable) = self.locals.get(name) {
+            return Some(Place::Local(variable));
         }
+        let (value, violated) = Value::of_global(name);
+        violated.into_iter().for_each(|condition| self.conditions.violate(condition));
+        Some(Place::Temporary(value))
     }
 
     /// A variable or parentheses, followed by any number of indexes and calls.
@@ -207,24 +229,25 @@ impl<'a> Analysis<'a> {
             function = self.escaped(value);
         }
         let args = self.arguments()?;
-        self.call(function, &args).map(Place::Temporary)
+        Some(self.call(function, &args))
     }
 
-    fn arguments(&mut self) -> Option<Vec<Value<'a>>> {
+    fn arguments(&mut self) -> Option<Arguments<'a>> {
         if let Token::Symbol("{") | Token::String(_) = self.token {
-            return Some(vec![self.operand()?]);
+            return Some(Arguments { values: vec![self.operand()?], offsets: Vec::new() });
         }
         self.expect("(")?;
         if self.accept(")") {
-            return Some(Vec::new());
+            return Some(Arguments::default());
         }
-        let args = self.expressions()?;
+        let args = self.located_expressions()?;
         self.expect(")").map(|()| args)
     }
 
     pub fn read(&mut self, place: Place<'a>) -> Value<'a> {
         let (table, index) = match place {
             Place::Local(value) | Place::Temporary(value) => return value,
+            Place::Reply(_) => return Value::UNKNOWN.variadic(),
             Place::Field(table, index) => (table, index),
         };
         let kind = match (table.kind, index.kind) {
@@ -234,10 +257,22 @@ impl<'a> Analysis<'a> {
                 number.and_then(|it| it.checked_sub(1)).map_or(Kind::Unknown, Kind::Argument)
             }
             (Kind::Input(Input::Argv), _) => Kind::Unknown,
-            (Kind::Redis, Kind::Literal(name)) => {
-                // A variable that holds the field's name must not change, or it could name `call`.
-                self.conditions.require(index.condition);
-                if matches!(name, b"call" | b"pcall") { Kind::Call } else { Kind::Unknown }
+            (_, Kind::Literal(name @ (b"call" | b"pcall"))) => {
+                let is_certain = table.kind == Kind::Redis;
+                if !is_certain {
+                    self.escape(table);
+                }
+                Kind::Call { raises: name == b"call", is_certain }
+            }
+            (Kind::Redis, _) => {
+                // A computed or changing name could be `call`.
+                match index.kind {
+                    Kind::Literal(_) => {
+                        self.conditions.depend(Condition::FUNCTIONS_FOLLOWED, index.condition);
+                    }
+                    _ => self.conditions.violate(Condition::FUNCTIONS_FOLLOWED),
+                }
+                Kind::Unknown
             }
             (Kind::TableLibrary, Kind::Literal(b"concat" | b"getn" | b"maxn")) => Kind::Reader,
             _ => return self.escaped(table),

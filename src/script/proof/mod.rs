@@ -1,30 +1,31 @@
-//! Static analysis that proves that a script uses only its declared keys.
+//! Static analysis of the commands that a script calls.
 //!
 //! One pass parses the source and gives each expression an abstract [`value::Value`], such as "an
-//! element of KEYS" or "`redis.call`". The script is *closed* if:
+//! element of KEYS" or "`redis.call`". Its result is the list of the script's [call sites](sites),
+//! from which the facts of a [`Proof`] follow. The script is *closed* if:
 //!
-//! - `redis.call` and `redis.pcall` are only called directly, under these names or local aliases;
+//! - it has no hidden call: `redis.call` and `redis.pcall` are only called, directly or by `pcall`,
+//!   under these names or local aliases, and the script reaches neither the globals table nor the
+//!   compiler;
 //! - each command name is a literal, or `ARGV[n]`, which [`Proof::is_closed`] checks per call;
 //! - each key position holds an element of KEYS, or a variable or parameter that is only ever given
 //!   such elements;
-//! - KEYS is not modified or passed to unknown code, and neither is ARGV if it names a command;
-//! - the script cannot reach the globals table or compile code.
+//! - KEYS is not modified or passed to unknown code, and neither is ARGV if it names a command.
 //!
 //! The analysis ignores the order of statements: an assignment anywhere counts everywhere. Whatever
 //! it does not understand leaves the script unproved, which is always safe.
 
 mod calls;
+mod closed;
 mod conditions;
 mod deleting;
 mod expressions;
 mod lexer;
-mod reading;
+mod sites;
 mod statements;
 mod value;
 
 pub use self::deleting::{Cleanup, Deleting};
-use self::lexer::{Lexer, Token};
-use self::reading::only_reads;
 use self::statements::Analysis;
 use crate::resp::RawRequest;
 
@@ -72,21 +73,21 @@ pub struct Proof {
 }
 
 impl Proof {
-    /// Analyzes a script's body, in one pass for each of the results. The body may be any
-    /// bytes; if it does not compile, the results mean nothing.
+    /// Analyzes a script's body. The body may be any bytes; if it does not compile, the results
+    /// mean nothing.
     #[must_use]
     pub fn of(body: &[u8], commands: &dyn CommandKeys) -> Proof {
-        if body.len() > SOURCE_BYTES_MAX {
+        let calls = (body.len() <= SOURCE_BYTES_MAX).then(|| Analysis::run(body, commands));
+        let Some(calls) = calls.flatten() else {
             return Proof { names_whole_keyspace_command: true, ..Proof::default() };
+        };
+        let reads = |site: &sites::Site<'_>| site.name().is_some_and(|it| !commands.is_write(it));
+        Proof {
+            command_args: closed::command_args(&calls, commands),
+            names_whole_keyspace_command: calls.names_whole_keyspace_command,
+            only_reads: calls.is_complete() && calls.sites.iter().all(reads),
+            deleting: Deleting::of(&calls, commands).map(Box::new),
         }
-        let names_whole_keyspace_command = Lexer::new(body).any(|token| match token {
-            Token::String(Some(text)) => commands.needs_whole_keyspace(text),
-            _ => false,
-        });
-        let only_reads = only_reads(body, commands);
-        let command_args = Analysis::run(body, commands).map(Vec::into_boxed_slice);
-        let deleting = Deleting::of(body, commands).map(Box::new);
-        Proof { command_args, names_whole_keyspace_command, only_reads, deleting }
     }
 
     /// Whether the script uses only its declared keys when it is called with `args` as ARGV.

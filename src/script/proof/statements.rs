@@ -6,6 +6,7 @@ use super::CommandKeys;
 use super::conditions::{Condition, Conditions};
 use super::expressions::Place;
 use super::lexer::{Lexer, Token};
+use super::sites::{Calls, Site};
 use super::value::{Input, Kind, Value};
 
 /// Source that is nested deeper is not proved. This bounds the stack that the analysis needs.
@@ -14,12 +15,15 @@ pub const DEPTH_MAX: usize = 64;
 pub const PARAMETERS_MAX: usize = 16;
 
 /// A recursive descent parser that evaluates the source with abstract values. Its methods return
-/// `None` as soon as the script cannot be proved.
+/// `None` if the source is invalid, or nested too deeply.
 pub struct Analysis<'a> {
-    pub commands: &'a dyn CommandKeys,
+    commands: &'a dyn CommandKeys,
+    source_len: usize,
     pub lexer: Lexer<'a>,
     /// The next token.
     pub token: Token<'a>,
+    /// The offset in the source at which the previous token ends.
+    pub offset: usize,
     pub conditions: Conditions,
     /// The local variables in scope. Each has a condition of its own.
     pub locals: BTreeMap<&'a [u8], Value<'a>>,
@@ -27,35 +31,40 @@ pub struct Analysis<'a> {
     declarations: Vec<(&'a [u8], Option<Value<'a>>)>,
     /// For each parameter of each of the script's functions, the condition that it gets only keys.
     pub functions: Vec<Vec<Condition>>,
-    /// The indexes of the arguments that are used as command names.
-    pub command_args: Vec<usize>,
+    pub sites: Vec<Site<'a>>,
+    names_whole_keyspace_command: bool,
     depth: usize,
 }
 
 impl<'a> Analysis<'a> {
-    /// If the script is closed, returns the indexes of the arguments that it uses as command names.
-    pub fn run(source: &'a [u8], commands: &'a dyn CommandKeys) -> Option<Vec<usize>> {
+    pub fn run(source: &'a [u8], commands: &'a dyn CommandKeys) -> Option<Calls<'a>> {
         let mut analysis = Analysis {
             commands,
+            source_len: source.len(),
             lexer: Lexer::new(source),
             token: Token::End,
+            offset: 0,
             conditions: Conditions::new(),
             locals: BTreeMap::new(),
             declarations: Vec::new(),
             functions: Vec::new(),
-            command_args: Vec::new(),
+            sites: Vec::new(),
+            names_whole_keyspace_command: false,
             depth: 0,
         };
         analysis.advance();
         analysis.statements()?;
-        let Analysis { token, conditions, mut command_args, .. } = analysis;
-        command_args.sort_unstable();
-        command_args.dedup();
-        (token == Token::End && conditions.hold()).then_some(command_args)
+        let Analysis { token, conditions, sites, names_whole_keyspace_command, .. } = analysis;
+        (token == Token::End)
+            .then(|| Calls::new(sites, &conditions.solve(), names_whole_keyspace_command))
     }
 
     /// Consumes and returns the next token.
     pub fn advance(&mut self) -> Token<'a> {
+        if let Token::String(Some(text)) = self.token {
+            self.names_whole_keyspace_command |= self.commands.needs_whole_keyspace(text);
+        }
+        self.offset = self.source_len - self.lexer.bytes_left();
         std::mem::replace(&mut self.token, self.lexer.next().unwrap_or(Token::End))
     }
 
@@ -121,7 +130,7 @@ impl<'a> Analysis<'a> {
         }
     }
 
-    fn assign(&mut self, place: Place<'a>, value: Value<'a>) -> Option<()> {
+    fn assign(&mut self, place: Place<'a>, value: Value<'a>) {
         self.escape(value);
         match place {
             Place::Local(Value { kind: Kind::Key, condition, .. }) => {
@@ -129,9 +138,8 @@ impl<'a> Analysis<'a> {
             }
             Place::Local(variable) => self.conditions.violate(variable.condition),
             Place::Field(table, _) => self.escape(table),
-            Place::Temporary(_) => return None,
+            Place::Reply(_) | Place::Temporary(_) => {}
         }
-        Some(())
     }
 
     fn is_at_block_end(&self) -> bool {
@@ -248,7 +256,8 @@ impl<'a> Analysis<'a> {
             place = Place::Field(self.read(place), Value::constant(Kind::Literal(self.name()?)));
         }
         let function = self.function(is_method)?;
-        self.assign(place, function)
+        self.assign(place, function);
+        Some(())
     }
 
     /// A function's parameters and body. Each parameter is a key until a call shows otherwise.
@@ -285,10 +294,17 @@ impl<'a> Analysis<'a> {
             places.push(self.suffixed()?);
         }
         if !self.accept("=") {
-            return matches!(places[..], [Place::Temporary(_)]).then_some(());
+            match places[..] {
+                [Place::Reply(site)] => self.sites[site].is_statement = true,
+                [Place::Temporary(_)] => {}
+                _ => return None,
+            }
+            return Some(());
         }
         let values = self.expressions()?;
-        let mut places = places.into_iter().enumerate();
-        places.try_for_each(|(index, place)| self.assign(place, Value::at(&values, index)))
+        for (index, place) in places.into_iter().enumerate() {
+            self.assign(place, Value::at(&values, index));
+        }
+        Some(())
     }
 }

@@ -24,8 +24,8 @@ impl CommandKeys for Commands {
         name == b"scan"
     }
 
-    fn is_write(&self, _: &[u8]) -> bool {
-        false
+    fn is_write(&self, name: &[u8]) -> bool {
+        matches!(name, b"set" | b"del")
     }
 
     fn cleanup_by(&self, _: &[u8]) -> Option<super::Cleanup> {
@@ -63,6 +63,8 @@ fn scripts_that_use_only_declared_keys_are_closed() {
         return server.pcall("set", KEYS[#KEYS - 1], ARGV[1] .. 'x', unpack(ARGV, 2))
         return redis['call']([[del]], unpack(KEYS, 2, #KEYS))
         redis.call'time'
+        return pcall(redis.call, 'get', KEYS[1])
+        local job = {call = tostring} job.call('get', 'x')
         local call, key = redis.call, KEYS[1] return call('get', key)
         local r = redis local command = 'get' r.call(command, KEYS[1])
         local a, b, c = unpack(KEYS) redis.call('del', a, b, c)
@@ -227,6 +229,8 @@ fn indirect_calls_and_computed_names_are_not_proved() {
         false,
         r"
         pcall(redis.call, 'get', 'x')
+        local p = pcall p = function(f) f('get', 'x') end p(redis.call, 'time')
+        local name = 'call' name = 'log' local t = {redis[name]}
         local t = {redis.call} t[1]('get', 'x')
         local call call = redis.call call('get', 'x')
         local call = ARGV[1] and redis.call or redis.pcall call('get', 'x')
@@ -274,6 +278,30 @@ fn command_name_in_argv_is_checked_for_each_call() {
         redis.call(ARGV[1 + 1], 'x')
         ",
     );
+}
+
+#[test]
+fn script_only_reads_if_it_has_no_hidden_call_and_names_no_write() {
+    let only_reads = |source: &str| Proof::of(source.as_bytes(), &Commands).only_reads();
+    for source in [
+        "return redis.pcall('get', ARGV[1] .. 'set')",
+        "return pcall(redis.call, 'get', 'x')",
+        "local call, name = redis.call, 'get' return call(name, 'x')",
+        "local job = {load = 1, call = tostring} if job.load == 2 then print(job.call('set')) end",
+    ] {
+        assert!(only_reads(source), "{source}");
+    }
+    for source in [
+        "redis.call('get', 'x') server.call('set', 'x', 1)",
+        "local call = redis.call pcall(call, 'del', 'x')",
+        "local name = 'get' name = 'del' redis.call(name, 'x')",
+        "redis.call(ARGV[1], 'x')",
+        "local t = {redis.call} t[1]('del', 'x')",
+        "local t = {redis} t[1]['ca' .. 'll']('del', 'x')",
+        "loadstring(ARGV[1])()",
+    ] {
+        assert!(!only_reads(source), "{source}");
+    }
 }
 
 #[test]

@@ -27,7 +27,13 @@ pub enum Kind<'a> {
     /// The table `redis`.
     Redis,
     /// `redis.call` or `redis.pcall`.
-    Call,
+    Call {
+        raises: bool,
+        /// False for such a field of an unknown table, which is `redis` only if that has escaped.
+        is_certain: bool,
+    },
+    /// Lua's `pcall`.
+    Pcall,
     /// The library `table`.
     TableLibrary,
     /// `unpack`.
@@ -49,34 +55,6 @@ pub struct Value<'a> {
     pub is_variadic: bool,
 }
 
-/// The globals that give no access to commands, to other globals or to the compiler.
-const HARMLESS: &[&str] = &[
-    "_VERSION",
-    "assert",
-    "bit",
-    "cjson",
-    "cmsgpack",
-    "collectgarbage",
-    "coroutine",
-    "error",
-    "gcinfo",
-    "getmetatable",
-    "math",
-    "next",
-    "os",
-    "pcall",
-    "rawequal",
-    "rawget",
-    "rawset",
-    "select",
-    "setmetatable",
-    "string",
-    "struct",
-    "tonumber",
-    "tostring",
-    "xpcall",
-];
-
 impl<'a> Value<'a> {
     pub const UNKNOWN: Value<'a> = Value::constant(Kind::Unknown);
     pub const NIL: Value<'a> = Value::constant(Kind::Key);
@@ -93,20 +71,30 @@ impl<'a> Value<'a> {
         Value { is_variadic: true, ..self }
     }
 
-    /// The value of a global, or `None` if a closed script may not use it. The sandbox makes the
-    /// globals and the libraries read-only.
-    pub fn of_global(name: &[u8]) -> Option<Value<'a>> {
-        Some(match name {
+    /// The value of a global, and the condition that its use violates. The sandbox makes the
+    /// globals and the libraries read-only, and a test lists them.
+    pub fn of_global(name: &[u8]) -> (Value<'a>, Option<Condition>) {
+        let value = match name {
             b"KEYS" => Value::new(Kind::Input(Input::Keys), Condition::KEYS_UNCHANGED),
             b"ARGV" => Value::new(Kind::Input(Input::Argv), Condition::ARGV_UNCHANGED),
             b"redis" | b"server" => Value::constant(Kind::Redis),
             b"table" => Value::constant(Kind::TableLibrary),
             b"unpack" => Value::constant(Kind::Unpack),
             b"pairs" | b"ipairs" => Value::constant(Kind::Pairs),
+            b"pcall" => Value::constant(Kind::Pcall),
             b"type" => Value::constant(Kind::Reader),
-            _ if HARMLESS.iter().any(|known| known.as_bytes() == name) => Value::UNKNOWN,
-            _ => return None,
-        })
+            _ => Value::UNKNOWN,
+        };
+        let violated = match name {
+            b"_G" | b"load" | b"loadstring" => Some(Condition::TABLE_FOLLOWED),
+            b"pcall" | b"xpcall" | b"coroutine" => Some(Condition::ERRORS_UNCAUGHT),
+            _ => None,
+        };
+        (value, violated)
+    }
+
+    pub fn literal(&self) -> Option<&'a [u8]> {
+        if let Kind::Literal(text) = self.kind { Some(text) } else { None }
     }
 
     /// The value at `index` of a list of expressions, which Lua pads with nil.

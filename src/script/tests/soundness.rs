@@ -29,12 +29,12 @@ const VARIABLES: &str = "a | b | f | a | b | f | unpack | arg";
 const LEAVES: &str = "KEYS[1] | KEYS[2] | a | b | f | arg | KEYS | 'x' | nil | unpack(KEYS)";
 const EXPRESSIONS: &str = "V | V[1] | (E) | E or E | E and E | V(E) | V(E, E) | {E} | ipairs(V) \
     | unpack(V) | ARGV | redis.call | rawset | function(V) S return E end | function(...) S end \
-    | select(2, E) | assert(E) | table.concat(V)";
+    | pcall | redis | select(2, E) | assert(E) | table.concat(V)";
 const STATEMENTS: &str = "local V = E | local V, V = E | local V, V = E, E | V = E | V, V = E, E \
     | V[1] = E | V(E) | V(E, 1, E) | pcall(E, E) | do S; S end | if E then S else S end \
     | for i = 1, 2 do S; S end | for V, V in ipairs(KEYS) do S; S end | local function V(V) S end \
     | function V(V, V) S end | repeat S until E or true | redis.call('c', E) | redis.call('c', V) \
-    | redis.call('c', V[1])";
+    | redis.call('c', V[1]) | pcall(redis.call, 'c', E) | V(redis.call, 'c', E) | V.call('c', E)";
 
 fn expand(rule: &str, depth: u32, rng: &mut Rng) -> String {
     let mut text = String::new();
@@ -76,4 +76,16 @@ fn random_scripts_that_are_proved_use_only_declared_keys() {
         with_calls += usize::from(!used.is_empty());
     }
     assert!(with_calls > 40, "only {with_calls} scripts were proved and called a command");
+}
+
+/// A new global may lead to commands or catch errors, which `Value::of_global` must then know.
+#[test]
+fn proof_knows_every_global() {
+    let script = "local names = {} for name in pairs(_G) do names[#names + 1] = name end
+        table.sort(names) return table.concat(names, ' ')";
+    let reviewed = "ARGV KEYS _G _VERSION __redis__err__handler __server__err__handler assert bit \
+        cjson cmsgpack collectgarbage coroutine error gcinfo getmetatable ipairs load loadstring \
+        math next os pairs pcall rawequal rawget rawset redis select server setmetatable string \
+        struct table tonumber tostring type unpack xpcall";
+    assert_eq!(Bench::new().run(script, Proto::Resp2), format!("\"{reviewed}\""));
 }

@@ -112,6 +112,11 @@ mod tests {
             "redis.call('del', unpack(redis.call([[KEYS]], '*'))) -- redis.call('GET', 'a')",
             "redis.call('Scan', 0) redis.call('SREM', 'a', 1) redis . call ( 'ZREM' , 'a', 1)",
             "pcall(function() redis.call('HDEL', 'a', 'redis.call(get)') end)",
+            "local call, name = redis.call, 'DEL' call(name, 'call')",
+            "pcall(redis['call'], 'DEL', 'a')",
+            "local job = {call = tostring} job.call('GET') redis.call('DEL', 'a')",
+            "local function flush(r) r.call('DEL', 'a') end flush(redis)",
+            "_G.redis.call('DEL', 'a')",
         ] {
             assert!(runs_in_steps(text, "0"), "{text}");
         }
@@ -126,16 +131,22 @@ mod tests {
             "redis.call('DEL', 'a') local call = redis.call call('GET', 'a')",
             "redis.call('DEL', 'a') redis['call']('GET', 'a')",
             "redis.call('DEL', 'a') redis.call'TIME'",
+            "redis.call('DEL', 'a') redis['ca' .. 'll']('GET', 'a')",
+            "redis.call('DEL', 'a') pcall(redis.call, 'GET', 'a')",
+            "redis.call('DEL', 'a') local t = {redis.call}",
+            "redis.call('DEL', 'a') local t = {_G.redis.call}",
+            "redis.call('DEL', 'a') _G.redis.call('GET', 'a')",
+            "local name = 'DEL' name = 'GET' redis.call(name, 'a')",
         ] {
             assert!(!runs_in_steps(text, "0"), "{text}");
         }
     }
 
-    /// Whether the script discards the reply of each command that it calls, as the interpreter
-    /// numbers its lines.
+    /// Whether the script discards the reply of each command that it calls.
     fn discards(text: &str) -> Vec<bool> {
-        let script = CachedScript::new(Sha::default(), text.as_bytes(), ScriptFlags::UNDECLARED, 0);
-        let proof = prove(Table::get(), script.body());
+        let mut script =
+            CachedScript::new(Sha::default(), text.as_bytes(), ScriptFlags::UNDECLARED, 0);
+        script.proof = prove(Table::get(), script.body());
         let call = OwnedRequest::from_args(["EVAL", text, "0"]);
         let (lease, permit) = (Scripts::new(1).lend(0, 1 << 20), RunningScripts::default().admit());
         let mut script =
@@ -143,9 +154,9 @@ mod tests {
         let mut found = Vec::new();
         loop {
             match script.resume(Input::Reply(Ok(b":1\r\n".to_vec()))) {
-                Output::Call { request, line } => {
-                    let name = request.as_raw().arg(0);
-                    found.push(proof.deleting().unwrap().discarding_site(line, name).is_some());
+                Output::Call { request, site } => {
+                    assert!(Table::get().find(request.as_raw().arg(0)).is_some(), "{text}");
+                    found.push(site.is_some());
                 }
                 Output::End(result, _) => break assert!(result.is_ok(), "{text}"),
                 _ => {}
@@ -159,16 +170,21 @@ mod tests {
         let cases: [(&str, &[bool]); _] = [
             ("DEL", &[true]),
             (
-                "local n = 1 DEL\nn = n + DEL\nif n then DEL end\nreturn DEL",
+                "local n = 1 DEL n = n + DEL if n then DEL end return DEL",
                 &[true, false, true, false],
             ),
-            ("local t = {1; DEL}\nt = {DEL}; redis.pcall('unlink', 1)", &[false, false, true]),
-            ("if DEL then\nrepeat DEL\nuntil DEL end", &[false, true, false]),
-            ("local function f() DEL end f()\ntostring(DEL)", &[true, false]),
-            ("DEL DEL", &[false, false]),
-            ("--[[\n]] local s = [[\r\n]]\r\nDEL\r\ns = DEL\r\nDEL", &[true, false, true]),
-            ("redis\n.call('del',\n1) local n =\nDEL", &[true, false]),
-            ("local n\rn = DEL\nDEL", &[false, false]),
+            ("local t = {1; DEL} t = {DEL}; redis.pcall('unlink', 1)", &[false, false, true]),
+            ("if DEL then repeat DEL until DEL end", &[false, true, false]),
+            ("local function f() DEL end f() tostring(DEL)", &[true, false]),
+            ("redis.call('del', DEL, (function() DEL return 1 end)())", &[false, true, true]),
+            ("redis\r.call( --[[,]] ([[del]]),\n1) local n =\nDEL", &[true, false]),
+            (
+                "local call, name = redis.call, 'del' call(name, 1) return call(name, 1)",
+                &[true, false],
+            ),
+            ("pcall(redis.call, 'del', 1) pcall(redis.call, 'zrem', 1, 1)", &[true, false]),
+            ("local f = redis.call f = function(name) assert(name == 'del') end f('del')", &[]),
+            ("local r = {redis} r[1].call('del', 1)", &[false]),
             ("ZREM\nredis.pcall('zrem', 1, 1)", &[true, false]),
             ("pcall(function() ZREM DEL end)", &[false, true]),
         ];

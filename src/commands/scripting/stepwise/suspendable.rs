@@ -12,7 +12,9 @@ use super::keys_and_args;
 use crate::base::Millis;
 use crate::commands::scripting::host::killed;
 use crate::resp::{Encoder, OwnedRequest, Proto};
-use crate::script::{Host, InvalidCall, PropagationTargets, Script, ScriptError, ScriptLogLevel};
+use crate::script::{
+    Deleting, Host, InvalidCall, PropagationTargets, Script, ScriptError, ScriptLogLevel,
+};
 use crate::spec::{CmdError, CmdResult};
 use crate::state::memory::account::ScriptCharge;
 use crate::state::scripting::scripts::{CachedScript, Lease};
@@ -52,8 +54,9 @@ impl RunningScripts {
 
 /// The reason why a script has returned control.
 pub enum Output {
-    /// It needs the [`Input::Reply`] to this command, which it has called on this line.
-    Call { request: OwnedRequest, line: u32 },
+    /// It needs the [`Input::Reply`] to this command. If it discards that reply, `site` is the
+    /// number of the call in the source.
+    Call { request: OwnedRequest, site: Option<usize> },
     /// It needs the [`Input::Permission`] for this command.
     MayRun(OwnedRequest),
     /// It needs the [`Input::Time`].
@@ -99,18 +102,16 @@ impl Suspendable {
         let stack = DefaultStack::new(STACK_BYTES).map_err(|_| NO_STACK)?;
         Ok(Suspendable(Coroutine::with_stack(stack, move |yielder, _| {
             let (keys, args) = keys_and_args(call.as_raw()).expect("the call needs steps");
-            let script = Script { sha: script.sha, body: script.body(), keys, args };
-            let host = &mut SuspendingHost {
-                yielder,
-                line: 0,
-                is_killed: false,
-                memory: ScriptCharge::default(),
-            };
+            let deleting = script.proof.deleting().expect("the script needs steps");
+            let body = &deleting.mark(script.body());
+            let script = Script { sha: script.sha, body, keys, args };
+            let host =
+                &mut SuspendingHost { yielder, is_killed: false, memory: ScriptCharge::default() };
             let mut out = Encoder::new(proto);
             let on_error = &mut |text: &[u8]| {
                 yielder.suspend(Output::ErrorInResult(text.to_vec()));
             };
-            let result = lease.interpreter.run(&script, host, &mut out, on_error);
+            let result = lease.interpreter.run_marked(&script, host, &mut out, on_error);
             drop(permit);
             Output::End(result.map(|()| out.into_bytes()), lease)
         })))
@@ -139,8 +140,6 @@ impl Drop for Suspendable {
 
 struct SuspendingHost<'a> {
     yielder: &'a Yielder<Input, Output>,
-    /// The line of the next call.
-    line: u32,
     is_killed: bool,
     memory: ScriptCharge,
 }
@@ -155,14 +154,14 @@ impl SuspendingHost<'_> {
 
 impl Host for SuspendingHost<'_> {
     fn call(&mut self, request: &OwnedRequest, reply: &mut Encoder) -> CmdResult<()> {
-        match self.suspend(Output::Call { request: request.as_raw().into(), line: self.line }) {
+        let request = request.as_raw();
+        let mark = Deleting::read_mark(request.arg(0));
+        let name = mark.map_or(request.arg(0), |(_, name)| name);
+        let request = OwnedRequest::from_args([name].into_iter().chain(request.args().skip(1)));
+        match self.suspend(Output::Call { request, site: mark.map(|(site, _)| site) }) {
             Input::Reply(result) => result.map(|frame| reply.raw(&frame)),
             _ => Err(killed()),
         }
-    }
-
-    fn line_of_call(&mut self) -> Option<&mut u32> {
-        Some(&mut self.line)
     }
 
     fn may_run(&mut self, request: &OwnedRequest) -> Result<bool, InvalidCall> {
@@ -199,12 +198,16 @@ impl Host for SuspendingHost<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::commands::Table;
+    use crate::commands::scripting::proof::prove;
     use crate::script::Sha;
     use crate::script::header::ScriptFlags;
     use crate::state::scripting::scripts::Scripts;
 
     fn start(text: &str, running: &RunningScripts) -> Suspendable {
-        let script = CachedScript::new(Sha::default(), text.as_bytes(), ScriptFlags::UNDECLARED, 0);
+        let mut script =
+            CachedScript::new(Sha::default(), text.as_bytes(), ScriptFlags::UNDECLARED, 0);
+        script.proof = prove(Table::get(), script.body());
         let call = OwnedRequest::from_args(["EVAL", text, "0"]);
         let lease = Scripts::new(1).lend(0, 1 << 20);
         let permit = running.admit().unwrap();
@@ -216,7 +219,7 @@ mod tests {
         let running = RunningScripts::default();
         for text in [
             "while true do redis.pcall('DEL', 'a') end",
-            "while true do pcall(function() while true do end end) end",
+            "while true do pcall(function() while true do end end) end redis.call('DEL', 'a')",
             "while true do pcall(coroutine.wrap(function() redis.call('DEL', 'a') end)) end",
         ] {
             let mut script = start(text, &running);
@@ -225,7 +228,7 @@ mod tests {
             drop(script);
             assert_eq!(running.count(), 0, "{text}");
         }
-        drop(start("return 1", &running));
+        drop(start("redis.call('DEL', 'a')", &running));
         assert_eq!(running.count(), 0);
     }
 

@@ -182,7 +182,7 @@ impl DeletingScript {
         loop {
             let script = self.script.as_mut().expect("a failed script is not resumed");
             input = match script.resume(input) {
-                Output::Call { request, line } => match self.call(request, line, cx)? {
+                Output::Call { request, site } => match self.call(request, site, cx)? {
                     Next::Resume(input) if !self.writes.is_full() => input,
                     next => return Ok(next),
                 },
@@ -209,8 +209,13 @@ impl DeletingScript {
         }
     }
 
-    /// Takes a command that the script has called on this line.
-    fn call(&mut self, request: OwnedRequest, line: u32, cx: &Context<'_>) -> CmdResult<Next> {
+    /// Takes a command that the script has called. It has a `site` if it needs no reply.
+    fn call(
+        &mut self,
+        request: OwnedRequest,
+        site: Option<usize>,
+        cx: &Context<'_>,
+    ) -> CmdResult<Next> {
         let Context { server, client, now, .. } = cx;
         let denials = DenialLog { server, client, context: "lua", now: *now };
         let raw = request.as_raw();
@@ -228,7 +233,6 @@ impl DeletingScript {
             let scan = find_command("scan", cx).ok_or(NO_SCAN)?;
             return Ok(Next::List(Listing::of_keys(&scan.called, raw.arg(1))));
         }
-        let site = self.source.proof.deleting().and_then(|it| it.discarding_site(line, raw.arg(0)));
         let write = Write { command, request: raw, cleanup, site };
         self.writes.add(write, cx.client).inspect_err(|_| {
             let conflict = Conflict::new(Reason::NotStepwise, "eval", KeySpan::of([raw.arg(1)]));
