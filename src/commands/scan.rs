@@ -9,15 +9,34 @@ use crate::state::Server;
 use crate::types::table::Table;
 use crate::types::{Collection, Kind};
 
+/// The bits of a process's tag.
 pub const PROCESS_BITS: u32 = 12;
-// JavaScript and Lua must represent a cursor exactly.
-const _: () = assert!(PROCESS_BITS + Table::POSITION_BITS <= f64::MANTISSA_DIGITS);
 
-/// A short hash of this process's run ID, for a cursor. Each process hashes differently, so no
-/// other can continue from the cursor's position.
+/// The tag of this process in a cursor: a short hash of its run ID. Each process hashes keys
+/// differently, so no other can continue from the cursor's position. The low 11 bits are never all
+/// zero, on which [a gateway's cursor](super::gateway::cursor) relies.
 #[must_use]
 pub fn process_of(server: &Server) -> u64 {
-    u64::from(Slot::of(&server.identity.run_id.to_text()).number()) % (1 << PROCESS_BITS)
+    let hash = u64::from(Slot::of(&server.identity.run_id.to_text()).number());
+    (hash % (1 << PROCESS_BITS)) | u64::from(hash.trailing_zeros() >= PROCESS_BITS - 1)
+}
+
+/// Reverses the order of the low `bits` of a number, which has no others. A position with few
+/// significant bits thereby becomes a small number.
+#[must_use]
+pub fn reversed(number: u64, bits: u32) -> u64 {
+    number.reverse_bits() >> (u64::BITS - bits)
+}
+
+/// The cursor of a collection: the reversed position, and the tag of the process.
+fn collection_cursor(position: u64, process: u64) -> u64 {
+    reversed(position, Table::POSITION_BITS) << PROCESS_BITS | process
+}
+
+/// The position and the tag in such a cursor. The larger cursors of release 0.7.0 have position 0.
+fn split_collection_cursor(cursor: u64) -> (u64, u64) {
+    let digits = Some(cursor >> PROCESS_BITS).filter(|it| it >> Table::ROUND_BITS_MAX == 0);
+    (reversed(digits.unwrap_or(0), Table::POSITION_BITS), cursor % (1 << PROCESS_BITS))
 }
 
 const ARGS: [Arg; 4] = [
@@ -57,13 +76,10 @@ pub fn collection<T: Collection>(
     walk: impl FnOnce(&T, u64, &Options<'_>, &mut Page) -> u64,
 ) -> CmdResult<Reply> {
     let key = args.key()?;
-    let cursor = read_cursor(args.bytes()?)?;
-    let server = cx.server;
-    let process = || process_of(server) << Table::POSITION_BITS;
-    let mut position = cursor % (1 << Table::POSITION_BITS);
+    let (mut position, process) = split_collection_cursor(read_cursor(args.bytes()?)?);
     // A gateway hides a failover or a migration from its client, so the scan starts again. Other
     // clients may alternate between replicas, and would never finish if it did.
-    if position > 0 && cx.serves_gateway() && cursor != process() | position {
+    if position > 0 && cx.serves_gateway() && process != process_of(cx.server) {
         position = 0;
     }
     let mut page = Page::new(cx.out);
@@ -71,7 +87,7 @@ pub fn collection<T: Collection>(
         Some(collection) => walk(collection, position, &Options::read(args, extra)?, &mut page),
         None => 0,
     };
-    page.finish(if next == 0 { 0 } else { process() | next }, cx.out);
+    page.finish(if next == 0 { 0 } else { collection_cursor(next, process_of(cx.server)) }, cx.out);
     Ok(Reply::Written)
 }
 
@@ -249,6 +265,17 @@ impl Page {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn collection_cursor_grows_with_the_significant_bits_of_its_position() {
+        for bits in [1, 19, Table::ROUND_BITS_MAX] {
+            let position = ((1 << bits) - 1) << (Table::POSITION_BITS - bits);
+            let cursor = collection_cursor(position, 4095);
+            assert_eq!(cursor, (1 << (PROCESS_BITS + bits)) - 1);
+            assert_eq!(split_collection_cursor(cursor), (position, 4095));
+        }
+        assert_eq!(split_collection_cursor(1 << 41 | 1 << 40).0, 0, "a cursor of 0.7.0");
+    }
 
     #[test]
     fn cursors_are_read_as_redis_reads_them() {

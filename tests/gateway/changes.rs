@@ -202,7 +202,7 @@ fn scan_finds_every_key_while_slots_move_and_gateways_alternate() {
         let reply = clients[page % 3].call(&["SCAN", &cursor]).items();
         found.extend(reply[1].items().iter().map(Value::text));
         cursor = reply[0].text();
-        assert!(cursor.parse::<u64>().is_ok_and(|it| it < 1 << 53));
+        assert!(cursor.parse::<u64>().is_ok_and(|it| it < 1 << 31));
         if cursor == "0" {
             break;
         }
@@ -228,7 +228,7 @@ fn scan_of_a_collection_finds_every_element_across_a_failover() {
     let mut next_page = |(scan, cursor, found): &mut (&str, String, BTreeSet<String>)| {
         let page = client.run(&format!("{scan} {cursor} COUNT {}", COUNT / 2)).items();
         *cursor = page[0].text();
-        assert!(cursor.parse::<u64>().expect("a number") < 1 << 53);
+        assert!(cursor.parse::<u64>().expect("a number") < 1 << 31);
         found.extend(page[1].items().iter().map(Value::text));
     };
     scans.iter_mut().for_each(&mut next_page);

@@ -2,6 +2,7 @@
 //! requests. [`crate::gateway`] has the other end.
 
 pub mod clients;
+pub mod cursor;
 pub mod fence;
 pub mod local_reads;
 pub mod peer;

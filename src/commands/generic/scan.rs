@@ -91,10 +91,9 @@ pub const SCAN: Command = Command::new(
         history: &[("6.0.0", "Added the `TYPE` subcommand.")],
         plan: Plan::AllSlots,
         gateway: Some(Route::Scan),
-        differs: "Cursors are large even with few keys, though below 2^53, and one call can show a \
-                  key that is being renamed under both names or neither. An empty or negative \
-                  cursor is accepted, as in Redis 7.0, and MATCH works as the pattern of KEYS \
-                  does.",
+        differs: "One call can show a key that is being renamed under both names or neither. An \
+                  empty or negative cursor is accepted, as in Redis 7.0, and MATCH works as the \
+                  pattern of KEYS does.",
         ..CommandSpec::BASE
     },
     scan,

@@ -7,6 +7,7 @@ mod every_node;
 mod info;
 mod keys;
 mod replies;
+mod scan;
 mod scripts;
 mod sharding;
 mod steps;
@@ -33,8 +34,7 @@ use crate::base::number::parse_i64;
 use crate::base::{Millis, NodeId, Slot};
 use crate::commands::admission::{self, Latest};
 use crate::commands::gateway::fence::USES_DATA;
-use crate::commands::gateway::{check_selection, not_offered, scan::Cursor};
-use crate::commands::scan::read_cursor;
+use crate::commands::gateway::{check_selection, not_offered};
 use crate::commands::server::slowlog;
 use crate::commands::{Registered, permission};
 use crate::resp::{Encoder, Proto, RawRequest};
@@ -277,10 +277,7 @@ impl<'p> Planner<'p, '_> {
             Route::Reply => self.client_reply(call)?,
             Route::Ignored => self.reply(OK),
             Route::Info => self.info(call),
-            Route::Scan => {
-                let cursor = Cursor::from_number(read_cursor(call.request.arg(1))?);
-                self.relay(call, Kind::Alone, Target::Slot(cursor.slot))
-            }
+            Route::Scan => self.scan(call)?,
             Route::Wait => self.wait(call),
             Route::Multi => self.multi(),
             Route::Exec => self.exec(),

@@ -15,6 +15,15 @@ use crate::resp::{Encoder, OwnedRequest};
 use crate::spec::{CmdError, CmdResult, Flags};
 use crate::state::scripting::scripts::CachedScript;
 
+/// The index of a step, which is not in the batch of the client's requests.
+const STEP: usize = usize::MAX;
+
+impl Call<'_> {
+    pub(super) fn is_step(&self) -> bool {
+        self.index == STEP
+    }
+}
+
 impl<'p> Planner<'p, '_> {
     /// Whether steps are possible, apart from `gateway-stepwise`. A request inside MULTI is queued
     /// before it gets here.
@@ -136,8 +145,7 @@ impl<'p> Planner<'p, '_> {
             Step::Pause => self.reply(&b""[..]),
             Step::Command(request) => {
                 let request: &'p OwnedRequest = request;
-                let planned = self.plan(request.as_raw(), 0);
-                // The request is not in the batch of the client's requests.
+                let planned = self.plan(request.as_raw(), STEP);
                 self.round.encode_payloads(request.as_raw());
                 planned
             }

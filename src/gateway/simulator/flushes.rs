@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::cluster::TAGS;
 use super::world::Flaw;
 use crate::base::{Rng, Slot};
-use crate::commands::gateway::scan::Cursor;
+use crate::commands::gateway::cursor::Cursor;
 use crate::commands::scan::read_cursor;
 use crate::resp::{Encoder, Value};
 

@@ -5,6 +5,9 @@
 //! whole database. Expired keys are not returned. SCAN and RANDOMKEY delete those that they find,
 //! if a lookup would.
 //!
+//! Clients keep cursors in an `int`. So a page ends at a *round* position, which has only as many
+//! significant bits as its table needs, and a cursor has those bits in reverse order.
+//!
 //! An iteration locks one slot at a time, in any order. That is free of deadlocks only for a thread
 //! that holds no other slot or holds the exclusive keyspace lock, so all iterations are methods of
 //! [`AllSlots`]. An iteration that visits a reserved slot must be repeated; see
@@ -19,7 +22,7 @@ use super::entry::EntryRef;
 use super::keyspace::{Keyspace, Place};
 use super::read_ahead::{ReadAhead, each_table};
 use super::slot_store::SlotStore;
-use super::table::{POSITION_BITS, Table};
+use super::table::{POSITION_BITS, Table, position_of};
 use crate::base::{Millis, Rng, Slot, SlotSet};
 use crate::spec::{CmdError, Plan};
 
@@ -32,7 +35,12 @@ const LISTED_SLOTS_MAX: usize = 8;
 /// How often RANDOMKEY may draw an expired key that it cannot delete.
 const LIVE_TRIES: usize = 100;
 
-const POSITION_MASK: u64 = (1 << POSITION_BITS) - 1;
+const POSITIONS_END: u64 = 1 << POSITION_BITS;
+/// The least and the most significant bits of a round position.
+const ROUND_BITS_MIN: u32 = 5;
+const ROUND_BITS_MAX: u32 = u16::BITS;
+/// Within these bounds, at most so many keys lie between two round positions on average.
+const KEYS_PER_STEP_MAX: usize = 32;
 
 const UNDECLARED: CmdError =
     CmdError::text("ERR internal error: the command did not declare that it visits all slots");
@@ -100,7 +108,7 @@ impl AllSlots<'_, '_> {
     /// Calls `each` for about `count` keys, possibly none, starting at `cursor`. Returns the next
     /// cursor, or 0 at the end.
     ///
-    /// Any number is a valid cursor, because every number names some position. `gone` is called for
+    /// A cursor is below 2^31, and a number that is no cursor starts the scan. `gone` is called for
     /// the expired keys that were deleted; see [`AllSlots::remove_expired`].
     pub fn scan(
         &mut self,
@@ -128,7 +136,7 @@ impl AllSlots<'_, '_> {
     }
 
     /// Like [`AllSlots::scan`], from a slot and a position up to and including the slot `last`.
-    /// Returns where to continue, or `None` at the end.
+    /// Returns the round position at which to continue, or `None` at the end.
     pub fn scan_slots(
         &mut self,
         from: (Slot, u64),
@@ -153,35 +161,60 @@ impl AllSlots<'_, '_> {
         mut each: impl FnMut(EntryRef<'_>),
         expired: &mut Vec<Box<[u8]>>,
     ) -> Option<(Slot, u64)> {
-        let mut seen = 0;
-        let mut buckets = count.saturating_mul(BUCKETS_PER_KEY_MAX);
+        let mut left = Effort { keys: count, buckets: count.saturating_mul(BUCKETS_PER_KEY_MAX) };
         let mut ahead =
             ReadAhead::new(self.keyspace, self.db(), if first < last { count } else { 0 });
         for slot in self.slots_from(self.db(), first.index()).take_while(|slot| *slot <= last) {
             ahead.before(slot);
-            let position = if slot == first { position & POSITION_MASK } else { 0 };
+            let position = if slot == first { position % POSITIONS_END } else { 0 };
             let next = self.look(slot, |store| {
-                let is_there = !store.is_empty() && !self.keyspace.is_hidden(slot);
-                let mut next = is_there.then_some(position);
-                while let Some(at) = next {
-                    if seen >= count || buckets == 0 {
-                        break;
-                    }
-                    next = store.table().scan(at, |entry| {
-                        seen += 1;
-                        if !self.show(entry, &mut each) {
-                            expired.push(entry.key().into());
-                        }
-                    });
-                    buckets -= 1;
+                if store.is_empty() || self.keyspace.is_hidden(slot) {
+                    return None;
                 }
-                next
+                self.walk_table(store.table(), position, &mut left, |entry| {
+                    if !self.show(entry, &mut each) {
+                        expired.push(entry.key().into());
+                    }
+                })
             });
             if let Some(position) = next {
                 return Some((slot, position));
             }
         }
         None
+    }
+
+    /// Visits exactly the keys from the position `from` to the first round one at which no effort
+    /// is `left`. Returns that position, or `None` at the table's end.
+    fn walk_table(
+        &self,
+        table: &Table,
+        from: u64,
+        left: &mut Effort,
+        mut each: impl FnMut(EntryRef<'_>),
+    ) -> Option<u64> {
+        let mut at = from;
+        let mut end = POSITIONS_END;
+        loop {
+            if left.keys == 0 || left.buckets == 0 {
+                end = end.min(at.next_multiple_of(round_step(table.len())));
+            }
+            if at >= end {
+                return (end < POSITIONS_END).then_some(end);
+            }
+            let next = table.after(at).unwrap_or(POSITIONS_END);
+            // Only the first and the last bucket can have keys of other pages.
+            let is_shared = (at == from && from > 0) || next > end;
+            table.scan(at, |entry| {
+                if !is_shared || (from..end).contains(&position_of(self.keyspace.hash(entry.key())))
+                {
+                    left.keys = left.keys.saturating_sub(1);
+                    each(entry);
+                }
+            });
+            left.buckets = left.buckets.saturating_sub(1);
+            at = next;
+        }
     }
 
     /// The slots of a database that may have keys, ascending from the number `from`.
@@ -474,14 +507,31 @@ impl AllSlots<'_, '_> {
     }
 }
 
-fn pack(slot: Slot, position: u64) -> u64 {
-    u64::from(slot.number()) << POSITION_BITS | position
+/// The numbers of keys and buckets that a page may still visit.
+struct Effort {
+    keys: usize,
+    buckets: usize,
 }
 
-/// Splits a cursor. One that is out of range wraps around.
+/// The distance between the round positions of a table with so many keys.
+fn round_step(keys: usize) -> u64 {
+    let bits = keys.div_ceil(KEYS_PER_STEP_MAX).next_power_of_two().ilog2();
+    POSITIONS_END >> bits.clamp(ROUND_BITS_MIN, ROUND_BITS_MAX)
+}
+
+/// The cursor of a round position: its reversed bits, the slot, and a 1. That last bit tells it
+/// from the cursors of release 0.7.0, so that they start the scan again.
+fn pack(slot: Slot, position: u64) -> u64 {
+    let reversed = ((position >> (POSITION_BITS - ROUND_BITS_MAX)) as u16).reverse_bits();
+    (u64::from(reversed) * Slot::COUNT as u64 + u64::from(slot.number())) << 1 | 1
+}
+
+/// Splits a cursor. Any other number stands for the start.
 fn unpack(cursor: u64) -> (Slot, u64) {
-    let slot = (cursor >> POSITION_BITS) as usize % Slot::COUNT;
-    (Slot::new(slot as u16).expect("below the count"), cursor & POSITION_MASK)
+    let fields = if cursor % 2 == 1 && cursor < 1 << 31 { cursor as usize >> 1 } else { 0 };
+    let slot = Slot::new((fields % Slot::COUNT) as u16).expect("below the count");
+    let position = ((fields / Slot::COUNT) as u16).reverse_bits();
+    (slot, u64::from(position) << (POSITION_BITS - ROUND_BITS_MAX))
 }
 
 #[cfg(test)]

@@ -7,8 +7,8 @@ use crate::base::{KeyHasher, Millis, Rng};
 use crate::keyspace::{Key, Keyspace, Lifetime, NewStr};
 
 const NOW: Millis = Millis(1_000_000);
-/// The largest cursor that clients can store in a double without loss.
-const CURSOR_MAX: u64 = 1 << 53;
+/// Clients can store a smaller cursor in an `int`.
+const CURSOR_MAX: u64 = 1 << 31;
 
 fn keyspace() -> Keyspace {
     Keyspace::new(2, KeyHasher::seeded(&mut Rng::from_seed(1)), 4)
@@ -214,7 +214,28 @@ fn scan_of_one_slot_continues_at_its_cursor() {
     assert!(calls > 5 && seen.iter().all(|name| name.starts_with("{tag}")));
     assert_eq!(seen.len(), 200);
     let show = |_: EntryRef<'_>| panic!("the cursor is past the slot");
-    assert_eq!(AllSlots(&mut locked).scan_only(slot, u64::MAX, 10, show, |_, _| ()), 0);
+    assert_eq!(AllSlots(&mut locked).scan_only(slot, CURSOR_MAX - 1, 10, show, |_, _| ()), 0);
+}
+
+#[test]
+fn pages_of_a_crowded_slot_end_at_round_positions_and_repeat_no_key() {
+    let keyspace = keyspace();
+    (0..5000).for_each(|number| set(&keyspace, &format!("{{tag}}{number}"), Lifetime::Forever));
+    let mut locked = LockedSlots::lock(&keyspace, 0, &mut [], NOW);
+    let (seen, _, calls) = scan_all(&mut locked, 12);
+    assert!(seen.len() == 5000 && (200..=257).contains(&calls), "{calls}");
+    let bits = |keys| (POSITIONS_END / round_step(keys)).ilog2();
+    assert_eq!([1, 1024, 1025, 1 << 21, usize::MAX].map(bits), [5, 5, 6, 16, 16]);
+}
+
+#[test]
+fn cursor_of_release_0_7_starts_the_scan() {
+    let start = (Slot::new(0).unwrap(), 0);
+    for cursor in [1 << 30, 1 << 31 | 1, 77 << POSITION_BITS, u64::MAX] {
+        assert_eq!(unpack(cursor), start, "{cursor}");
+    }
+    let last = (Slot::all().next_back().unwrap(), POSITIONS_END - round_step(usize::MAX));
+    assert_eq!((pack(last.0, last.1), unpack(CURSOR_MAX - 1)), (CURSOR_MAX - 1, last));
 }
 
 #[test]
@@ -261,10 +282,10 @@ proptest! {
         for (grow, burst) in bursts.into_iter().cycle() {
             let mut locked = LockedSlots::lock(&keyspace, 0, &mut [], NOW);
             let show = |entry: EntryRef<'_>| {
-                seen.insert(name(entry));
+                assert!(seen.insert(name(entry)), "a resize repeats no key");
             };
-            // Round-trip the cursor through a double, as some clients do.
-            cursor = AllSlots(&mut locked).scan(cursor, count, show, |_, _| ()) as f64 as u64;
+            // Round-trip the cursor through an `int`, as some clients do.
+            cursor = AllSlots(&mut locked).scan(cursor, count, show, |_, _| ()) as i32 as u64;
             locked.release();
             if cursor == 0 {
                 break;

@@ -30,9 +30,8 @@ use super::entry::{Entry, EntryMut, EntryRef, Word};
 use crate::base::KeyHasher;
 use crate::types::memory::allocated;
 
-/// The number of hash bits that determine the order of keys. With the 14 bits of a slot they form a
-/// cursor, which must stay below 2^53 because clients store it in a double. The largest possible
-/// table still has 500 positions per bucket.
+/// The number of hash bits that determine the order of keys. The largest possible table still has
+/// 500 positions per bucket.
 pub const POSITION_BITS: u32 = 39;
 /// Up to this many buckets, 16 bits of the hash serve as both position and tag. At 256 buckets of
 /// six keys, one lookup in forty finds another key with the same tag. Tests use a lower limit so

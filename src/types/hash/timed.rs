@@ -190,7 +190,7 @@ impl Timed {
         let mut matches = 0;
         let mut name = None;
         loop {
-            cursor = self.expiring.scan(cursor, 1, |field, stored| {
+            cursor = self.expiring.scan_buckets(cursor, 1, |field, stored| {
                 if split(stored).0 == key.time() && self.position(field) == key.position() {
                     if matches == key.serial() {
                         name = Some(field.to_vec());
@@ -280,7 +280,7 @@ impl Timed {
         let positions = cursor..if next == 0 { 1 << Table::POSITION_BITS } else { next };
         let mut position = cursor;
         loop {
-            position = smaller.scan(position, 1, |field, stored| {
+            position = smaller.scan_buckets(position, 1, |field, stored| {
                 if positions.contains(&smaller.position(field)) {
                     emit(field, stored, smaller_expires);
                 }

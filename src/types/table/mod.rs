@@ -12,7 +12,7 @@
 //!   `starts`, each of them holds the index of the first.
 //! - Segments, and the buckets in a segment, are in hash order. A scan cursor is a position in hash
 //!   space, which does not depend on how the table is divided. A key that is present during a whole
-//!   scan is therefore returned at least once, despite any splits, merges and growth.
+//!   scan is therefore returned once, despite any splits, merges and growth.
 
 mod defragment;
 mod element;
@@ -34,6 +34,9 @@ use segment::{Found, INLINE_MAX, MERGE_COUNT, POSITION_BITS, Segment};
 /// The most elements and heap bytes of a [tiny](Table::is_tiny) table.
 const TINY_LEN: usize = 16;
 const TINY_BYTES: usize = 2560;
+
+/// At most so many elements lie between two round scan positions on average.
+const ELEMENTS_PER_STEP_MAX: usize = 2;
 
 /// The most elements that a table is [presized](Table::presized) for.
 const PRESIZED_MAX: usize = 1 << 18;
@@ -65,6 +68,9 @@ impl Table {
     pub const INLINE_MAX: usize = INLINE_MAX;
     /// The number of bits of a scan position.
     pub const POSITION_BITS: u32 = POSITION_BITS;
+
+    /// The most significant bits of a position that [`Table::scan`] returns.
+    pub const ROUND_BITS_MAX: u32 = 29;
 
     /// A key's scan position. It is the same in all tables with the same hasher.
     #[must_use]
@@ -345,10 +351,41 @@ impl Table {
         true
     }
 
-    /// Calls `emit` with the elements from hash position `cursor` on until at least `count` were
-    /// emitted (or ten times as many buckets visited), and returns the cursor to continue with, 0
-    /// at the end.
+    /// Calls `emit` with about `count` elements: exactly those from the position `cursor` to the
+    /// returned one, which is 0 at the end. That position is *round*: it has only as many
+    /// significant bits as the table's size requires, so that a client's cursor can be small.
     pub fn scan(&self, cursor: u64, count: usize, mut emit: impl FnMut(&[u8], &[u8])) -> u64 {
+        let mut left = count;
+        let mut at = self.scan_buckets(cursor, 1, |key, value| {
+            if self.position(key) >= cursor {
+                left = left.saturating_sub(1);
+                emit(key, value);
+            }
+        });
+        if at > 0 && left > 0 {
+            at = self.scan_buckets(at, left, &mut emit);
+        }
+        let bits = self.len.div_ceil(ELEMENTS_PER_STEP_MAX).next_power_of_two().ilog2();
+        let end = at.next_multiple_of(1 << (POSITION_BITS - bits.min(Table::ROUND_BITS_MAX)));
+        while (1..end).contains(&at) {
+            at = self.scan_buckets(at, 1, |key, value| {
+                if self.position(key) < end {
+                    emit(key, value);
+                }
+            });
+        }
+        end % (1 << POSITION_BITS)
+    }
+
+    /// Calls `emit` with the elements of whole buckets, from that of the position `cursor` on, until
+    /// at least `count` were emitted (or ten times as many buckets visited). Returns the start of
+    /// the next bucket, or 0 at the end.
+    pub fn scan_buckets(
+        &self,
+        cursor: u64,
+        count: usize,
+        mut emit: impl FnMut(&[u8], &[u8]),
+    ) -> u64 {
         let mut position = cursor;
         let mut emitted = 0;
         let mut visited = 0;

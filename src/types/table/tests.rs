@@ -114,7 +114,7 @@ proptest! {
         let mut between = between.iter();
         loop {
             let next = table.scan(cursor, count, |key, _| {
-                seen.insert(key.to_vec());
+                assert!(seen.insert(key.to_vec()), "no change repeats a key");
             });
             prop_assert!(next == 0 || next > cursor, "a scan moves on");
             cursor = next;
@@ -141,6 +141,7 @@ fn a_scan_of_a_table_at_rest_returns_each_key_once() {
     let mut calls = 0;
     loop {
         cursor = table.scan(cursor, 10, |key, _| seen.push(key.to_vec()));
+        assert!(cursor.trailing_zeros() >= POSITION_BITS - 14, "2^14 positions suffice");
         calls += 1;
         if cursor == 0 {
             break;
