@@ -237,10 +237,10 @@ pub struct Page {
 }
 
 impl Page {
-    /// An empty page in the protocol version of `out`.
+    /// An empty page in the protocol version of `out`, and within its limit.
     #[must_use]
     pub fn new(out: &Encoder) -> Page {
-        Page { elements: Encoder::new(out.proto()), count: 0 }
+        Page { elements: out.for_part(), count: 0 }
     }
 
     pub fn push(&mut self, element: &[u8]) {
@@ -258,7 +258,9 @@ impl Page {
         out.array(2);
         out.bulk(cursor);
         out.array(self.count);
-        out.raw(&self.elements.into_bytes());
+        if out.fits(self.elements.measured()) {
+            out.raw(&self.elements.into_bytes());
+        }
     }
 }
 
@@ -275,6 +277,19 @@ mod tests {
             assert_eq!(split_collection_cursor(cursor), (position, 4095));
         }
         assert_eq!(split_collection_cursor(1 << 41 | 1 << 40).0, 0, "a cursor of 0.7.0");
+    }
+
+    #[test]
+    fn page_beyond_the_limit_of_its_reply_is_only_measured() {
+        for (count, is_over) in [(9, false), (1000, true)] {
+            let mut out = Encoder::default();
+            out.set_limit(1000);
+            let mut page = Page::new(&out);
+            (0..count).for_each(|_| page.push(&[b'x'; 100]));
+            assert!(page.elements.len() <= 1100);
+            page.finish(0, &mut out);
+            assert!(out.is_over_limit() == is_over && out.measured() > count * 108);
+        }
     }
 
     #[test]

@@ -122,6 +122,11 @@ pub(super) struct SplitElement {
 }
 
 impl Reply {
+    /// The rule for the parts' replies, whether the client gets the result or the router keeps it.
+    pub fn rule(&self) -> &Reply {
+        if let Reply::Kept(kept) = self { &kept.rule } else { self }
+    }
+
     /// Whether the reply is a NOACK that no node has sent, and so none has counted.
     #[inline]
     pub fn is_own_noack(&self, frames: &[Vec<u8>], may_write: bool) -> bool {

@@ -474,7 +474,7 @@ impl Round {
             (frame, rest) = scoped.settle(frame);
             self.extend_last(self.parts[index].traits, rest);
         }
-        if matches!(self.requests[self.parts[index].request].reply, Reply::Replaced(_)) {
+        if matches!(self.requests[self.parts[index].request].reply.rule(), Reply::Replaced(_)) {
             return self.set(index, State::Skipped);
         }
         self.note_change(frame);
@@ -611,7 +611,7 @@ impl Round {
     /// Whether the reply to a part is discarded as it arrives.
     pub fn discards(&self, index: usize) -> bool {
         self.is_measuring()
-            || matches!(self.requests[self.parts[index].request].reply, Reply::Replaced(_))
+            || matches!(self.requests[self.parts[index].request].reply.rule(), Reply::Replaced(_))
     }
 
     /// Replaces the reply of the oldest request with an encoded error, which is written once none
@@ -622,8 +622,10 @@ impl Round {
             return false;
         }
         let request = &mut self.requests[self.written];
-        if !matches!(request.reply, Reply::Replaced(_)) {
-            request.reply = Reply::Replaced(error);
+        match &mut request.reply {
+            Reply::Replaced(_) => {}
+            Reply::Kept(kept) => kept.rule = Reply::Replaced(error),
+            reply => *reply = Reply::Replaced(error),
         }
         self.held -= std::mem::take(&mut request.held);
         for index in parts {

@@ -144,7 +144,11 @@ pub fn len(frame: &[u8]) -> usize {
 
 /// The frames inside a complete aggregate.
 pub fn elements(frame: &[u8]) -> impl Iterator<Item = &[u8]> {
-    let mut rest = body(frame);
+    frames(body(frame))
+}
+
+/// The complete frames that follow each other in `rest`.
+pub fn frames(mut rest: &[u8]) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || {
         let len = Scanner::default().frame_len(rest).ok()??;
         rest.split_off(..len)

@@ -326,6 +326,42 @@ fn request_that_can_never_fit_gets_an_error_and_keeps_its_connection() {
 
 #[test]
 #[ignore = "slow"]
+fn keys_waits_for_the_memory_of_its_names_or_gets_an_error() {
+    let cache = Cache::start();
+    let port = cache.ports()[2];
+    let fill = "local name = KEYS[1] .. string.rep('x', ARGV[2])
+        for n = 1, ARGV[1] do redis.call('SET', name .. n, 1) end";
+    let mut client = Client::connect(port);
+    // The gateway's node has none of the names. The longer ones exceed its room within one page.
+    for (start, count, len) in
+        [("1{a}", "24000", "250"), ("1{b}", "9", "9"), ("2{b}", "30", "600000")]
+    {
+        assert!(client.call(&["EVAL", fill, "1", start, count, len]).is_null());
+    }
+    assert!(cache.nodes[1].client().run("CONFIG SET gateway-stepwise yes").is_ok());
+    let script = "local names = redis.pcall('KEYS', ARGV[1]) redis.call('DEL', 'no') return #names";
+    let error = format!("limit of {} bytes", cache.limit);
+    std::thread::scope(|scope| {
+        for _ in 0..8 {
+            scope.spawn(|| {
+                let reply = Client::connect(port).run("KEYS 1*");
+                assert!(reply.is_error_of("OOM") || reply.items().len() == 24_009);
+            });
+        }
+    });
+    assert_eq!(client.run("KEYS 1*").items().len(), 24_009);
+    assert_eq!(client.call(&["EVAL", script, "0", "1*"]), Value::Int(24_009));
+    for request in [&["KEYS", "*"][..], &["EVAL", script, "0", "*"]] {
+        let reply = client.call(request);
+        assert!(reply.is_error_of("OOM") && reply.text().contains(&error), "{request:?}");
+    }
+    client.check("STRLEN {b}small => 16000");
+    assert_eq!(cache.total("memory_budget_closed_clients"), 0);
+    assert!(cache.nodes[1].peak_resident_bytes() <= cache.limit);
+}
+
+#[test]
+#[ignore = "slow"]
 fn transactions_that_only_read_wait_for_their_replies_memory() {
     let cache = Cache::start();
     let requests = b"MULTI\r\nLRANGE {b}list 0 -1\r\nEXEC\r\n";

@@ -38,8 +38,8 @@ fn one_scan_examines_its_count_of_keys_on_all_shards_and_few_more() {
     assert!((2500..2700).contains(&found), "{found}");
 }
 
-/// Sends a request while a slot is moving, and checks its reply after the move.
-fn check_across_a_move(request: &[&str], expected: &str) {
+/// Sends a request while a slot is moving. After the move, `check` reads its reply.
+fn check_across_a_move(request: &[&str], check: impl FnOnce(&mut Client)) {
     let nodes = cache(&[]);
     on_all(&nodes, "CONFIG SET gateway-outage-timeout 0");
     let [source, target] = [&nodes[2], &nodes[0]];
@@ -56,22 +56,26 @@ fn check_across_a_move(request: &[&str], expected: &str) {
     for node in [target, source] {
         node.client().check(&format!("CLUSTER SETSLOT 15495 NODE {target_id} => +OK"));
     }
-    lister.check(expected);
+    check(&mut lister);
 }
 
 #[test]
 fn keys_finds_the_keys_of_a_slot_that_is_moving() {
     let script =
         "local keys = redis.call('KEYS', '*') redis.call('DEL', unpack(keys)) return #keys";
-    check_across_a_move(
-        &["EVAL", script, "0"],
-        "=> (integer) 3\nEXISTS {a}1 {a}2 b => (integer) 0",
-    );
+    check_across_a_move(&["EVAL", script, "0"], |lister| {
+        lister.check("=> (integer) 3\nEXISTS {a}1 {a}2 b => (integer) 0");
+    });
 }
 
 #[test]
 fn keys_outside_a_script_finds_the_keys_of_a_slot_that_is_moving() {
-    check_across_a_move(&["KEYS", "*"], r#"=> ["b", "{a}1", "{a}2"]"#);
+    check_across_a_move(&["KEYS", "*"], |lister| {
+        let mut names: Vec<_> =
+            lister.read().expect("a reply").items().iter().map(Value::text).collect();
+        names.sort();
+        assert_eq!(names, ["b", "{a}1", "{a}2"]);
+    });
 }
 
 #[test]

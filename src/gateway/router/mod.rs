@@ -277,7 +277,8 @@ impl<T: Transport> Router<T> {
     /// The bytes of replies and pushes that cannot be sent to the client yet.
     pub fn held_bytes(&self) -> usize {
         let behind = self.stream.as_ref().map_or(0, |stream| stream.behind.len());
-        self.partial_bytes + self.round.held() + self.deferred.as_ref().map_or(0, Vec::len) + behind
+        let kept = self.deferred.as_ref().map_or(0, Vec::len) + self.listed_bytes().unwrap_or(0);
+        self.partial_bytes + self.round.held() + kept + behind
     }
 
     /// The part of [`Router::held_bytes`] that waits for the reply of an earlier request.

@@ -16,6 +16,13 @@ impl<T: Transport> Router<T> {
         self.modes.steps.is_some()
     }
 
+    /// The part of [`Router::held_bytes`] that the earlier pages of a listing take. `None` unless a
+    /// listing is in progress.
+    #[inline]
+    pub fn listed_bytes(&self) -> Option<usize> {
+        self.modes.steps.as_ref()?.listed_bytes()
+    }
+
     /// Whether the next [`Router::advance`] passes a step's reply on.
     pub(super) fn has_reply_of_step(&self) -> bool {
         self.has_steps() && self.round.is_done() && self.stream.is_none()
@@ -59,7 +66,7 @@ impl<T: Transport> Router<T> {
         let mut step = match steps.resume(reply, cx) {
             Action::Reply(reply) => {
                 if !self.modes.replies.are_suppressed() {
-                    self.out.raw(&reply);
+                    self.out.raw_owned(reply);
                 }
                 return true;
             }

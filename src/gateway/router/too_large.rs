@@ -8,12 +8,12 @@ use crate::state::memory::account::FREE_MAX;
 
 impl<T: Transport> Router<T> {
     /// Answers the oldest request with `error` instead of merging its replies. Returns false if it
-    /// may have had an effect.
+    /// may have had an effect. A listing gets the error as the reply to its page.
     pub fn refuse_read(&mut self, cx: &Context<'_>, error: &CmdError) -> bool {
         let mut encoded = Encoder::default();
         encoded.error(error.wire());
         let is_refused = self.stream.is_none()
-            && !self.has_steps()
+            && (!self.has_steps() || self.listed_bytes().is_some())
             && self.round.refuse_oldest(encoded.into_bytes(), &mut self.out);
         if is_refused {
             cx.count_error(&error.to_string());

@@ -1,7 +1,7 @@
 //! A client's KEYS, as a [`Listing`].
 
 use super::listing::Listing;
-use super::{Action, Step, find_command};
+use super::{Action, Step, cursor_forms, find_command};
 use crate::commands::permission;
 use crate::gateway::Context;
 
@@ -11,7 +11,7 @@ impl Keys {
     /// `None` if the client may not run SCAN.
     pub fn new(pattern: &[u8], cx: &Context<'_>) -> Option<Keys> {
         let scan = find_command("scan", cx)?;
-        let listing = Listing::of_keys(&scan.called, pattern);
+        let listing = Listing::of_keys(&scan.called, pattern, cursor_forms(cx));
         permission::check(scan, listing.request().as_raw(), cx.client).ok()?;
         Some(Keys(listing))
     }
@@ -26,6 +26,10 @@ impl Keys {
     }
 
     pub(super) fn heap_bytes(&self) -> usize {
-        self.0.heap_bytes()
+        self.0.request_bytes()
+    }
+
+    pub(super) fn listing(&self) -> &Listing {
+        &self.0
     }
 }

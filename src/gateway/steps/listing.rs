@@ -3,11 +3,13 @@
 //! A node's page ends with its range of slots, so one page need not have examined COUNT keys. And
 //! a KEYS on each shard would miss the keys of a slot that moves between them, which SCAN does not.
 
+use super::names::Names;
 use crate::base::Slot;
 use crate::base::number::parse_i64;
-use crate::commands::gateway::scan::Cursor;
+use crate::commands::gateway::cursor::{Cursor, Forms};
 use crate::commands::scan::read_cursor;
 use crate::resp::{Encoder, OwnedRequest, RawRequest, scanner};
+use crate::spec::CmdResult;
 
 /// The least COUNT of a script's SCAN. With the default of 10, a million keys would take 100,000
 /// round trips.
@@ -16,104 +18,144 @@ const COUNT_MIN: usize = 1000;
 const PAGE_MIN: usize = 100;
 const PAGE_MAX: usize = 10_000;
 
+/// The request that a listing answers.
+#[derive(Clone, Copy)]
+enum Goal {
+    /// A SCAN that has yet to examine so many keys.
+    Scan {
+        left: usize,
+    },
+    Keys,
+    /// A KEYS whose pattern matches only in this slot. Its next page has this COUNT, which doubles,
+    /// because the last page examines keys of later slots too.
+    KeysOfSlot {
+        slot: Slot,
+        count: usize,
+    },
+}
+
 pub(super) struct Listing {
     /// The name of SCAN, and the options.
     options: OwnedRequest,
-    cursor: Vec<u8>,
-    /// The number of keys that it has yet to examine. `None` for KEYS.
-    left: Option<usize>,
-    /// The only slot in which the pattern of KEYS can match.
-    slot: Option<Slot>,
-    /// The encoded keys so far, and their number.
-    keys: Vec<u8>,
-    count: usize,
+    goal: Goal,
+    cursor: Cursor,
+    /// The forms of cursors that all nodes knew when the listing began.
+    forms: Forms,
+    names: Names,
 }
 
 impl Listing {
     /// An invalid option stays invalid.
-    pub fn of_scan(scan: RawRequest<'_>) -> Listing {
+    ///
+    /// # Errors
+    /// If the cursor is invalid.
+    pub fn of_scan(scan: RawRequest<'_>, forms: Forms) -> CmdResult<Listing> {
         let mut options = OwnedRequest::from_args([scan.arg(0)]);
         scan.args().skip(2).for_each(|arg| options.push(arg));
         let is_count = |&at: &usize| scan.arg(at - 1).eq_ignore_ascii_case(b"COUNT");
         let count = (3..scan.len()).step_by(2).rfind(is_count);
         let count = count.and_then(|at| usize::try_from(parse_i64(scan.arg(at))?).ok());
-        Listing {
+        Ok(Listing {
             options,
-            cursor: scan.arg(1).to_vec(),
-            left: Some(count.unwrap_or(0).max(COUNT_MIN)),
-            slot: None,
-            keys: Vec::new(),
-            count: 0,
-        }
+            goal: Goal::Scan { left: count.unwrap_or(0).max(COUNT_MIN) },
+            cursor: Cursor::read(read_cursor(scan.arg(1))?, forms),
+            forms,
+            names: Names::default(),
+        })
     }
 
     /// `scan` is the name of SCAN.
-    pub fn of_keys(scan: &[u8], pattern: &[u8]) -> Listing {
+    pub fn of_keys(scan: &[u8], pattern: &[u8], forms: Forms) -> Listing {
         let slot = Slot::of_pattern(pattern);
         Listing {
             options: OwnedRequest::from_args([scan, b"MATCH", pattern]),
-            cursor: slot.map_or(0, Cursor::start_of).to_string().into_bytes(),
-            left: None,
-            slot,
-            keys: Vec::new(),
-            count: 0,
+            goal: slot.map_or(Goal::Keys, |slot| Goal::KeysOfSlot { slot, count: PAGE_MIN }),
+            cursor: Cursor::from_number(slot.map_or(0, Cursor::start_of)),
+            forms,
+            names: Names::default(),
         }
     }
 
     fn page_count(&self) -> usize {
-        let unlimited = if self.slot.is_some() { PAGE_MIN } else { PAGE_MAX };
-        self.left.unwrap_or(unlimited).clamp(PAGE_MIN, PAGE_MAX)
+        match self.goal {
+            Goal::Scan { left } => left.clamp(PAGE_MIN, PAGE_MAX),
+            Goal::Keys => PAGE_MAX,
+            Goal::KeysOfSlot { count, .. } => count,
+        }
     }
 
     /// The request for the next page. Its last COUNT overrides the script's.
     pub fn request(&self) -> OwnedRequest {
         let options = self.options.as_raw();
+        let cursor = self.cursor.write(Forms::Wide).to_string();
         let count = self.page_count().to_string();
-        let start = [options.arg(0), &self.cursor].into_iter().chain(options.args().skip(1));
+        let start = [options.arg(0), cursor.as_bytes()].into_iter().chain(options.args().skip(1));
         OwnedRequest::from_args(start.chain([&b"COUNT"[..], count.as_bytes()]))
     }
 
     /// Takes a page. Returns the whole reply, once no further page is needed.
     pub fn add(&mut self, page: &[u8]) -> Option<Vec<u8>> {
-        let mut fields = scanner::elements(page);
-        self.cursor = scanner::text(fields.next().unwrap_or_default()).to_vec();
-        let before = self.count;
-        for key in fields.flat_map(scanner::elements) {
-            self.keys.extend_from_slice(key);
-            self.count += 1;
+        let number = scanner::elements(page).next().unwrap_or_default();
+        let array = &scanner::body(page)[number.len()..];
+        let number = read_cursor(scanner::text(number)).unwrap_or(0);
+        let next = (number > 0).then(|| Cursor::from_number(number));
+        self.drop_repeats(array, next);
+        let Some(next) = next else {
+            self.names.extend(array);
+            return Some(self.reply(0));
+        };
+        match next.slot == self.cursor.slot {
+            true => self.names.extend(array),
+            false => self.names.extend_to(array, next.slot),
         }
-        let number = read_cursor(&self.cursor).unwrap_or(0);
-        let cursor = Cursor::from_number(number);
+        self.cursor = next;
         // Only a page that ends within a slot is known to be full.
-        let examined = if cursor.is_within_slot() { self.page_count() } else { 0 };
-        self.left = self.left.map(|left| left.saturating_sub(examined.max(self.count - before)));
-        let is_past_slot = self.slot.is_some_and(|slot| slot != cursor.slot);
-        (number == 0 || self.left == Some(0) || is_past_slot).then(|| self.reply())
+        let examined = if next.is_within_slot() { self.page_count() } else { 0 };
+        let is_done = match &mut self.goal {
+            Goal::Scan { left } => {
+                *left = left.saturating_sub(examined.max(scanner::len(array)));
+                *left == 0
+            }
+            Goal::Keys => false,
+            Goal::KeysOfSlot { slot, count } => {
+                *count = PAGE_MAX.min(2 * *count);
+                *slot != next.slot
+            }
+        };
+        is_done.then(|| self.reply(next.write(self.forms)))
     }
 
-    fn reply(&mut self) -> Vec<u8> {
-        let mut all = Encoder::default();
-        all.array(self.count);
-        all.raw(&std::mem::take(&mut self.keys));
-        let all = all.into_bytes();
-        let mut out = Encoder::default();
-        if self.left.is_some() {
-            out.array(2);
-            out.bulk(&self.cursor);
-            out.raw(&all);
-        } else {
-            // A slot whose owner has changed is scanned again.
-            let mut keys: Vec<_> = scanner::elements(&all).collect();
-            keys.sort_unstable();
-            keys.dedup();
-            out.array(keys.len());
-            keys.into_iter().for_each(|key| out.raw(key));
+    /// Forgets the names that this page or a later one lists again. `next` is the page's cursor.
+    fn drop_repeats(&mut self, array: &[u8], next: Option<Cursor>) {
+        match next {
+            // Another process has started the slot again.
+            Some(next) if next.process != self.cursor.process => self.names.drop_open(),
+            // A page of release 0.7.0 can repeat the last names of the previous one.
+            Some(_) if self.forms == Forms::Wide => self.names.drop_repeated(array, 1),
+            Some(_) => {}
+            // The last page does not name its process. If that is another one, the page has the
+            // whole slot.
+            None => self.names.drop_repeated(array, usize::MAX),
         }
-        out.into_bytes()
     }
 
-    pub fn heap_bytes(&self) -> usize {
-        self.options.heap_bytes() + self.keys.len()
+    fn reply(&mut self, cursor: u64) -> Vec<u8> {
+        let mut start = Encoder::default();
+        if matches!(self.goal, Goal::Scan { .. }) {
+            start.array(2);
+            start.bulk(cursor.to_string().as_bytes());
+        }
+        std::mem::take(&mut self.names).into_array(start)
+    }
+
+    /// The memory of its copy of the request.
+    pub fn request_bytes(&self) -> usize {
+        self.options.heap_bytes()
+    }
+
+    /// The memory of the names so far.
+    pub fn listed_bytes(&self) -> usize {
+        self.names.heap_bytes()
     }
 }
 
@@ -126,15 +168,20 @@ mod tests {
     }
 
     fn scan(options: &str) -> Listing {
-        Listing::of_scan(OwnedRequest::from_args(format!("SCAN 7{options}").split(' ')).as_raw())
+        let request = OwnedRequest::from_args(format!("SCAN 7{options}").split(' '));
+        Listing::of_scan(request.as_raw(), Forms::Wide).unwrap()
     }
 
     fn page(cursor: u64, keys: std::ops::Range<usize>) -> Vec<u8> {
+        page_of(cursor, &keys.map(|key| key.to_string()).collect::<Vec<_>>())
+    }
+
+    fn page_of(cursor: u64, keys: &[impl AsRef<[u8]>]) -> Vec<u8> {
         let mut out = Encoder::default();
         out.array(2);
         out.bulk(cursor.to_string().as_bytes());
         out.array(keys.len());
-        keys.for_each(|key| out.bulk(key.to_string().as_bytes()));
+        keys.iter().for_each(|key| out.bulk(key.as_ref()));
         out.into_bytes()
     }
 
@@ -159,6 +206,9 @@ mod tests {
     #[test]
     fn scan_continues_until_it_is_known_to_have_examined_its_count() {
         let mut listing = scan("");
+        let page = |cursor, keys: std::ops::Range<usize>| {
+            page_of(cursor, &keys.map(|key| format!("{{b}}{key}")).collect::<Vec<_>>())
+        };
         assert_eq!(listing.add(&page(start_of(5000), 0..600)), None);
         assert_eq!(text(&listing.request()), format!("SCAN {} COUNT 400", start_of(5000)));
         assert_eq!(listing.add(&page(start_of(9000), 600..999)), None);
@@ -172,23 +222,62 @@ mod tests {
         assert_eq!(listing.add(&page(start_of(1) + 2, 1..1)), Some(page(start_of(1) + 2, 0..1)));
     }
 
-    #[test]
-    fn keys_lists_each_key_once_and_scans_only_the_slot_of_its_pattern() {
-        let mut listing = Listing::of_keys(b"scan", b"*");
-        assert_eq!(listing.add(&page(1, 0..2)), None);
-        let reply = listing.add(&page(0, 1..3)).unwrap();
-        assert_eq!(
-            scanner::elements(&reply).map(scanner::text).collect::<Vec<_>>(),
-            [b"0", b"1", b"2"]
-        );
+    /// A cursor of this process in the middle of the slot of `key`.
+    fn within(key: &str, process: u64) -> u64 {
+        Cursor::new(Slot::of(key.as_bytes()), 1 << 38, process).write(Forms::Wide)
+    }
 
+    /// The reply to KEYS after these pages. The slots of `b`, `c` and `a` ascend.
+    fn keys_after(forms: Forms, pages: &[(u64, &str)]) -> String {
+        let mut listing = Listing::of_keys(b"scan", b"*", forms);
+        let add = |&(cursor, names): &(u64, &str)| {
+            listing.add(&page_of(cursor, &names.split_whitespace().collect::<Vec<_>>()))
+        };
+        let [reply] = &pages.iter().filter_map(add).collect::<Vec<_>>()[..] else { panic!() };
+        let names: Vec<_> = scanner::elements(reply).map(scanner::text).collect();
+        assert_eq!(scanner::len(reply), names.len());
+        String::from_utf8(names.join(&b' ')).unwrap()
+    }
+
+    #[test]
+    fn keys_drops_the_names_of_a_slot_that_another_process_starts_again() {
+        let pages = [
+            (within("c", 1), "b {c}9"),
+            (within("c", 1), "{c}8"),
+            (within("c", 2), "{c}7"),
+            (within("a", 2), "{c}8 {c}9 {a}2"),
+            (within("a", 2), ""),
+            (within("a", 2), "{a}1"),
+            (0, "{a}3 {a}2 {a}1"),
+        ];
+        assert_eq!(keys_after(Forms::Both, &pages), "b {c}7 {c}8 {c}9 {a}3 {a}2 {a}1");
+        let pages = [(within("c", 1), "b {c}2"), (within("a", 1), "{c}1 {a}2"), (0, "{a}1")];
+        assert_eq!(keys_after(Forms::Both, &pages), "b {c}2 {c}1 {a}2 {a}1");
+    }
+
+    #[test]
+    fn keys_lists_a_name_once_that_two_pages_of_release_0_7_share() {
+        let pages = [(within("c", 1), "{c}1 {c}2"), (within("a", 1), "{c}2 {c}3"), (0, "a")];
+        assert_eq!(keys_after(Forms::Wide, &pages), "{c}1 {c}2 {c}3 a");
+    }
+
+    #[test]
+    fn script_gets_a_compact_cursor_and_continues_from_it() {
+        let compact = Cursor::from_number(within("c", 1)).write(Forms::Both);
+        let request = OwnedRequest::from_args(["SCAN", &compact.to_string()]);
+        let mut listing = Listing::of_scan(request.as_raw(), Forms::Both).unwrap();
+        assert_eq!(text(&listing.request()), format!("SCAN {} COUNT 1000", within("c", 1)));
+        assert_eq!(listing.add(&page(within("c", 1), 0..1)), Some(page(compact, 0..1)));
+    }
+
+    #[test]
+    fn keys_scans_only_the_slot_of_its_pattern_in_growing_pages() {
         let slot = Slot::of(b"a").number();
-        let mut listing = Listing::of_keys(b"scan", b"{a}*");
-        assert_eq!(
-            text(&listing.request()),
-            format!("scan {} MATCH {{a}}* COUNT 100", start_of(slot))
-        );
-        assert_eq!(listing.add(&page(start_of(slot) + 1, 0..1)), None);
+        let mut listing = Listing::of_keys(b"scan", b"{a}*", Forms::Both);
+        let request = |cursor, count| format!("scan {cursor} MATCH {{a}}* COUNT {count}");
+        assert_eq!(text(&listing.request()), request(start_of(slot), 100));
+        assert_eq!(listing.add(&page(within("a", 1), 0..1)), None);
+        assert_eq!(text(&listing.request()), request(within("a", 1), 200));
         assert!(listing.add(&page(start_of(slot + 1), 1..2)).is_some());
     }
 }

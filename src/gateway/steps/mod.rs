@@ -7,6 +7,7 @@
 mod epilogue;
 mod keys;
 mod listing;
+mod names;
 mod rename;
 mod script;
 
@@ -20,6 +21,7 @@ use super::outcome::Class;
 use super::reply::write_partial_failure;
 use crate::base::Slot;
 use crate::commands::Registered;
+use crate::commands::gateway::cursor::Forms;
 use crate::resp::{Encoder, OwnedRequest};
 use crate::spec::CmdError;
 
@@ -108,7 +110,18 @@ impl Steps {
         matches!(self, Steps::Rename(rename) if rename.has_effect())
     }
 
-    /// The approximate memory that the request keeps between its steps.
+    /// The memory of the names that a KEYS or a script's SCAN has found so far. `None` unless the
+    /// latest step asks for a page of them.
+    pub fn listed_bytes(&self) -> Option<usize> {
+        let listing = match self {
+            Steps::Keys(keys) => Some(keys.listing()),
+            Steps::Script(script) => script.listing(),
+            Steps::Epilogue(_) | Steps::Rename(_) | Steps::Rehearsal(_) => None,
+        };
+        listing.map(listing::Listing::listed_bytes)
+    }
+
+    /// The approximate memory that the request keeps between its steps, apart from those names.
     pub fn heap_bytes(&self) -> usize {
         match self {
             Steps::Epilogue(epilogue) => epilogue.heap_bytes(),
@@ -123,6 +136,11 @@ impl Steps {
 /// The command with this declared name, unless `rename-command` has disabled it.
 fn find_command(name: &str, cx: &Context<'_>) -> Option<&'static Registered> {
     cx.table.top_level().find(|it| it.spec.name == name && !it.called.is_empty())
+}
+
+/// The forms of SCAN cursors that all nodes know.
+fn cursor_forms(cx: &Context<'_>) -> Forms {
+    cx.server.cluster.as_ref().map_or(Forms::Wide, |view| Forms::of(&view.load()))
 }
 
 fn encode(error: &CmdError) -> Vec<u8> {

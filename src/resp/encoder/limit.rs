@@ -15,6 +15,12 @@ impl Encoder {
         self.limit = bytes;
     }
 
+    /// An empty encoder for a part of this one's output, whose limit is the room that is left here.
+    #[must_use]
+    pub fn for_part(&self) -> Encoder {
+        Encoder { limit: self.limit.saturating_sub(self.buf.len()), ..Encoder::new(self.proto) }
+    }
+
     /// Whether a write was dropped because of the limit. [`Encoder::rewind`] to a mark before that
     /// write makes the output valid again.
     #[inline]

@@ -377,6 +377,15 @@ impl Encoder {
         }
     }
 
+    /// Like [`Encoder::raw`], but takes a large buffer instead of copying it, if the encoder is empty.
+    pub fn raw_owned(&mut self, encoded: Vec<u8>) {
+        if !self.is_empty() || encoded.len() <= self.buf.capacity() {
+            self.raw(&encoded);
+        } else if self.fits(encoded.len()) {
+            self.buf = encoded;
+        }
+    }
+
     /// Begins an array, map, set or push whose length is not known yet.
     pub fn begin_deferred(&self) -> Mark {
         self.mark()

@@ -11,7 +11,7 @@ use std::sync::Arc;
 pub(in crate::gateway) use self::rehearsal::{Rehearsal, Verdict};
 use self::writes::{Rule, Write, Writes};
 use super::listing::Listing;
-use super::{Action, Step, counted, encode, find_command};
+use super::{Action, Step, counted, cursor_forms, encode, find_command};
 use crate::base::Millis;
 use crate::commands::permission::{self, DenialLog};
 use crate::commands::scripting::stepwise::{Input, Output, Suspendable, check_command, log};
@@ -219,19 +219,20 @@ impl DeletingScript {
         let Context { server, client, now, .. } = cx;
         let denials = DenialLog { server, client, context: "lua", now: *now };
         let raw = request.as_raw();
+        let reject = |error: CmdError| {
+            cx.count_error(&error.to_string());
+            Next::Resume(Input::Reply(Err(error)))
+        };
         let (command, cleanup) = match check_command(cx.table, raw, &denials) {
             Ok(checked) => checked,
-            Err(error) => {
-                cx.count_error(&error.to_string());
-                return Ok(Next::Resume(Input::Reply(Err(error))));
-            }
+            Err(error) => return Ok(reject(error)),
         };
         if command.route == Route::Scan {
-            return Ok(Next::List(Listing::of_scan(raw)));
+            return Ok(Listing::of_scan(raw, cursor_forms(cx)).map_or_else(reject, Next::List));
         }
         if cleanup == Cleanup::Listing {
             let scan = find_command("scan", cx).ok_or(NO_SCAN)?;
-            return Ok(Next::List(Listing::of_keys(&scan.called, raw.arg(1))));
+            return Ok(Next::List(Listing::of_keys(&scan.called, raw.arg(1), cursor_forms(cx))));
         }
         let write = Write { command, request: raw, cleanup, site };
         self.writes.add(write, cx.client).inspect_err(|_| {
@@ -248,17 +249,21 @@ impl DeletingScript {
         self.has_effect
     }
 
+    pub(super) fn listing(&self) -> Option<&Listing> {
+        match (&self.next, &self.awaited) {
+            (Next::List(listing), _) | (_, Awaited::Page(listing)) => Some(listing),
+            _ => None,
+        }
+    }
+
     /// The memory of the keys that it keeps outside the interpreter.
     fn kept_bytes(&self) -> usize {
-        let listed = match (&self.next, &self.awaited) {
-            (Next::List(listing), _) | (_, Awaited::Page(listing)) => listing.heap_bytes(),
-            _ => 0,
-        };
-        listed + self.writes.heap_bytes()
+        self.listing().map_or(0, Listing::listed_bytes) + self.writes.heap_bytes()
     }
 
     pub(super) fn heap_bytes(&self) -> usize {
-        self.call_bytes + self.reply_bytes_max + self.kept_bytes()
+        let requests = self.call_bytes + self.listing().map_or(0, Listing::request_bytes);
+        requests + self.reply_bytes_max + self.writes.heap_bytes()
     }
 }
 
@@ -276,9 +281,9 @@ fn start(
 /// Whether a reply is an error that one server would give too. Any other error ends a script even
 /// in `pcall`, or a script that ignores errors would report success for a flush that has failed.
 fn is_catchable(reply: &[u8]) -> bool {
-    use CmdError::{InvalidCursor, NotInteger, Syntax, WrongType};
+    use CmdError::{NotInteger, Syntax, WrongType};
     let is_reply = |error: &CmdError| reply[1..].trim_ascii_end() == &error.wire()[..];
-    reply.starts_with(b"-") && [WrongType, Syntax, NotInteger, InvalidCursor].iter().any(is_reply)
+    reply.starts_with(b"-") && [WrongType, Syntax, NotInteger].iter().any(is_reply)
 }
 
 /// The reply for a script's error.

@@ -1,7 +1,8 @@
 //! A gateway connection's part in [the memory account](crate::state::memory::account).
 //!
 //! Large replies and messages pass through in portions, and their rest waits on their nodes. Only
-//! requests, and replies that must be merged, are collected here.
+//! requests, and replies that must be merged, are collected here. The pages of a KEYS count as one
+//! such reply, whose grant grows with them.
 
 use std::task::Context;
 
@@ -53,7 +54,7 @@ impl Gateway {
         let input = router.input_bytes() - parser.capacity() + parser.resident();
         let held = router.held_bytes();
         let is_merging = match router.measured() {
-            Some(_) => self.awaits_grant,
+            Some(_) => self.awaits_grant || router.listed_bytes().is_some(),
             None => held >= budget.portion || router.is_repeating(),
         };
         budget.merged = (!is_merging).then(|| router.out.len());
@@ -137,7 +138,8 @@ impl Gateway {
         }
         let is_measuring = self.router.measure();
         if is_measuring {
-            grant.set(Part::Reply, Demand::NONE);
+            // Only the latest page of a listing is discarded.
+            grant.set(Part::Reply, Demand::new(self.router.listed_bytes().unwrap_or(0), 1, false));
             self.is_due = true;
         }
         is_measuring
@@ -149,6 +151,7 @@ impl Gateway {
     fn next_measured(&self) -> Option<usize> {
         self.router.measured().filter(|_| {
             self.awaits_grant
+                || self.router.listed_bytes().is_some_and(|bytes| bytes > 0)
                 || self.home.prefers_replies()
                 || self.home.budget.as_ref().is_none_or(|budget| budget.reply_bytes() == 0)
         })
@@ -158,7 +161,8 @@ impl Gateway {
     #[inline]
     pub(super) fn repeat_if_granted(&mut self) {
         let Some(size) = self.next_measured() else { return };
-        let demand = Demand::new(size, COPIES, true);
+        let listed = self.router.listed_bytes();
+        let demand = Demand::new(size + listed.unwrap_or(0), COPIES, listed.is_none());
         let grant = self.home.forwarding_grant().filter(|_| size > 0);
         self.awaits_grant = grant.is_some_and(|grant| !grant.ask(Part::Reply, demand));
         if !self.awaits_grant {
