@@ -4,8 +4,8 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use bytes::BytesMut;
-use hashbrown::HashSet;
 
+use super::element_set::ElementSet;
 use crate::commands::gateway::is_internal;
 use crate::resp::{Encoder, Mark, ReplyDecoder, Value, scanner};
 use crate::spec::Merge;
@@ -70,16 +70,18 @@ pub(super) fn merge(how: Merge, frames: &[Vec<u8>], out: &mut Encoder) {
 /// Writes the distinct elements of frames that have no duplicates themselves. `end` writes their
 /// number.
 fn distinct(frames: &[Vec<u8>], end: fn(&mut Encoder, Mark, usize), out: &mut Encoder) {
-    let mut frames: Vec<_> = frames.iter().collect();
+    let mut frames: Vec<_> = frames.iter().map(Vec::as_slice).collect();
     frames.sort_by_key(|frame| frame.len());
     // No element is compared with those of the last frame, so the table can do without the largest.
     let largest = frames.pop();
-    let mut seen = HashSet::with_capacity(frames.iter().map(|frame| scanner::len(frame)).sum());
+    let mut seen = ElementSet::new(&frames, frames.iter().map(|frame| scanner::len(frame)).sum());
     let mark = out.begin_deferred();
-    let others = frames.iter().flat_map(|frame| scanner::elements(frame));
-    others.filter(|&element| seen.insert(element)).for_each(|element| out.raw(element));
-    let mut count = seen.len();
-    for element in largest.into_iter().flat_map(|frame| scanner::elements(frame)) {
+    for (index, frame) in frames.iter().enumerate() {
+        let new = scanner::elements(frame).filter(|element| seen.insert(index, element));
+        new.for_each(|element| out.raw(element));
+    }
+    let mut count = seen.count();
+    for element in largest.into_iter().flat_map(scanner::elements) {
         if !seen.contains(element) {
             out.raw(element);
             count += 1;
@@ -91,14 +93,15 @@ fn distinct(frames: &[Vec<u8>], end: fn(&mut Encoder, Mark, usize), out: &mut En
 /// The elements that all frames have. A frame that is no aggregate has none.
 pub(super) fn common(mut frames: Vec<&[u8]>) -> Vec<&[u8]> {
     frames.sort_by_key(|frame| frame.len());
-    let mut frames = frames.into_iter().map(scanner::elements);
-    let mut common: Vec<_> = frames.next().into_iter().flatten().collect();
-    for elements in frames {
+    let mut common: Vec<_> = frames.iter().take(1).flat_map(|it| scanner::elements(it)).collect();
+    for pair in frames.windows(2) {
         if common.is_empty() {
             break;
         }
-        let candidates: HashSet<_> = common.drain(..).collect();
-        common.extend(elements.filter(|element| candidates.contains(element)));
+        // The common elements so far are parts of the previous frame.
+        let mut candidates = ElementSet::new(&pair[..1], common.len());
+        common.drain(..).for_each(|element| _ = candidates.insert(0, element));
+        common.extend(scanner::elements(pair[1]).filter(|element| candidates.contains(element)));
     }
     common
 }

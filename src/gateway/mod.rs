@@ -8,6 +8,7 @@
 //! | `round` | the requests in progress, and the order of their replies |
 //! | `effect` | what a request changes in its connection |
 //! | `reply`, `merge`, `info`, `every_node` | combine the replies of several nodes |
+//! | `element_set` | finds the equal elements of those replies |
 //! | `intersection` | the phases of a SINTER across slots |
 //! | `scoped` | the parts of a request for all slots |
 //! | `steps` | requests that run as a series of ordinary requests |
@@ -24,6 +25,7 @@
 //! | `trunk` | many links on one socket |
 
 mod effect;
+mod element_set;
 mod every_node;
 mod framer;
 mod gap;
