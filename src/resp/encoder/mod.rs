@@ -377,7 +377,8 @@ impl Encoder {
         }
     }
 
-    /// Like [`Encoder::raw`], but takes a large buffer instead of copying it, if the encoder is empty.
+    /// Like [`Encoder::raw`], but takes a large buffer instead of copying it, if the encoder is
+    /// empty.
     pub fn raw_owned(&mut self, encoded: Vec<u8>) {
         if !self.is_empty() || encoded.len() <= self.buf.capacity() {
             self.raw(&encoded);

@@ -165,7 +165,7 @@ fn command_gets_a_number_in_its_shortest_form() {
         ("1e15", "1000000000000000"),
         ("2^62", "4611686018427387904"),
         ("5e18", "5000000000000000000"),
-        ("1e23", "1e+23"),
+        ("2^64", "18446744073709552000"),
         ("-1/0", "-inf"),
     ] {
         let shown = bench.run(&format!("return redis.call('x', {number})[2]"), Proto::Resp2);

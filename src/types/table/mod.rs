@@ -377,9 +377,9 @@ impl Table {
         end % (1 << POSITION_BITS)
     }
 
-    /// Calls `emit` with the elements of whole buckets, from that of the position `cursor` on, until
-    /// at least `count` were emitted (or ten times as many buckets visited). Returns the start of
-    /// the next bucket, or 0 at the end.
+    /// Calls `emit` with the elements of whole buckets, from that of the position `cursor` on,
+    /// until at least `count` were emitted (or ten times as many buckets visited). Returns the
+    /// start of the next bucket, or 0 at the end.
     pub fn scan_buckets(
         &self,
         cursor: u64,
