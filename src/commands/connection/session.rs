@@ -337,6 +337,7 @@ fn reset(cx: &mut Ctx<'_>, _: &mut Args<'_>) -> CmdResult<Reply> {
     cx.client.publish_subscriptions();
     let sticky = ClientFlags::UNIX_SOCKET
         | ClientFlags::BLOCKED
+        | ClientFlags::REPLY_SKIP
         | ClientFlags::REDIRECTS
         | ClientFlags::GATEWAY;
     let reset = cx.client.flags.difference(sticky);
