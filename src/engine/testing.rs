@@ -161,7 +161,7 @@ impl Local {
     /// If the default user is disabled.
     pub fn become_link(&mut self) {
         let login =
-            Login { user: b"default", address: b"10.0.0.1:1", id: None, has_password: true };
+            Login { user: b"default", address: b"10.0.0.1:1", id: 1 << 32, has_password: true };
         let now = self.worker.clock.monotonic_now();
         login.apply(&self.server, &mut self.session.client, now).expect("the default user");
         self.session.out().serve_gateway();

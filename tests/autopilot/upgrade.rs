@@ -137,30 +137,13 @@ fn restart(fleet: &mut Fleet, at: usize, program: &str, writers: &[Writer]) {
     });
 }
 
-/// In 0.6.0, `profile cache` has one database and a node timeout of 15 seconds, and its primaries
-/// stop without a failover.
 #[test]
 #[ignore = "needs an earlier release"]
-fn cache_of_the_first_profile_is_upgraded_and_rolled_back() {
-    let Some(mut cache) = Deployment::start(3, 1, "--profile cache") else { return };
-    for node in &cache.fleet.nodes {
-        node.client().check("CONFIG SET shutdown-on-sigterm failover => +OK");
-    }
-    cache.upgrade(0);
-    cache.assert_setting("cluster-node-timeout", "2000");
-    cache.fleet.directives += " --profile cache-v2";
-    cache.roll_back(15);
-}
-
-/// In 0.6.0, the profile serves 16 databases, whatever `databases` says.
-#[test]
-#[ignore = "needs an earlier release"]
-fn cache_v2_is_upgraded_and_rolled_back_with_all_its_databases() {
+fn cache_is_upgraded_and_rolled_back_with_all_its_databases() {
     let directives = format!("{CACHE_V2} --databases 64 --value-compression yes");
     let Some(mut cache) = Deployment::start(3, 1, &directives) else { return };
-    cache.upgrade(15);
+    cache.upgrade(63);
     cache.assert_setting("cluster-databases", "64");
-    cache.fleet.directives += " --cluster-databases 64";
     cache.roll_back(63);
 }
 

@@ -10,8 +10,6 @@ use support::shards::{field, wait_until_guaranteed};
 use support::{StopOnDrop, TestServer, Value, binary, eventually};
 
 use super::changes::push_until;
-use super::on_all;
-use super::steps::cache;
 
 /// Restarts each node with `program`, while the clients of two other gateways write.
 fn switch_all(nodes: &mut [TestServer], program: &str, pushed: &[AtomicI64; 2]) {
@@ -51,25 +49,6 @@ fn rolling_upgrade_and_its_rollback_lose_no_request_of_a_gateway_client() {
     }
     assert!(nodes.iter().all(|node| field(node, "cluster_state") == "ok"));
     println!("{pushed:?} values were pushed, each once and in order");
-}
-
-#[test]
-#[ignore = "needs an earlier release"]
-fn rename_needs_the_rights_to_its_steps_while_a_primary_is_old() {
-    let Some(old) = support::previous_binary() else { return };
-    let mut nodes = cache(&[]);
-    nodes[2].stop();
-    nodes[2].set_program(&old);
-    nodes[2].restart();
-    eventually("the cluster serves", || nodes.iter().all(|it| field(it, "cluster_state") == "ok"));
-    on_all(&nodes, "ACL SETUSER app on >secret ~* +@all -@dangerous");
-    let [mut app, mut admin] = [(); 2].map(|()| client(&nodes[0]));
-    app.check("AUTH app secret => +OK\nSET c 1 => +OK\nRENAME c a => -NOPERM");
-    admin.check("RENAME c a => +OK");
-    app.check("RENAME a c => -NOPERM\nGET a => 1");
-    on_all(&nodes, "CONFIG SET maxmemory-policy volatile-lru");
-    admin.check("RENAME a c => -CROSSSLOT\nEXPIRE a 1000 => 1\nRENAME a c => +OK");
-    app.check("RENAME c b => +OK\nGET b => 1");
 }
 
 /// A scan that has `NAMES` to find, and gets each page from another gateway.

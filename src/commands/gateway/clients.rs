@@ -8,12 +8,9 @@ use std::collections::BTreeSet;
 
 use crate::base::number::parse_i64;
 use crate::resp::{RawRequest, encode_command};
-use crate::state::clients::registry::CLUSTER_IDS;
 
 /// The value of the IP filter that matches the connections between nodes.
 pub const LINK: &[u8] = b"link";
-/// The highest of [`CLUSTER_IDS`], which no node reaches.
-const NOBODY: &[u8] = b"4503599627370495";
 
 /// A request for each node.
 pub struct Broadcast {
@@ -28,7 +25,6 @@ pub fn broadcast(request: RawRequest<'_>) -> Broadcast {
     let mut args: Vec<&[u8]> = request.args().collect();
     let mut named = None;
     if args[1].eq_ignore_ascii_case(b"unblock") {
-        args[2] = unambiguous(args[2]);
         return Broadcast { encoded: encode_command(&args), named };
     }
     if is_kill_by_address(request) {
@@ -41,7 +37,6 @@ pub fn broadcast(request: RawRequest<'_>) -> Broadcast {
         let more = args[at + 2..].iter().take_while(|it| parse_i64(it).is_some()).count();
         let end = at + 2 + if name.ends_with(b"ID") { more } else { 0 };
         if name == b"ID" {
-            args[at + 1..end].iter_mut().for_each(|id| *id = unambiguous(id));
             named = Some(args[at + 1..end].iter().collect::<BTreeSet<_>>().len());
         }
         at = end;
@@ -54,10 +49,4 @@ pub fn broadcast(request: RawRequest<'_>) -> Broadcast {
 #[must_use]
 pub fn is_kill_by_address(request: RawRequest<'_>) -> bool {
     request.len() == 3 && request.arg(1).eq_ignore_ascii_case(b"kill")
-}
-
-/// Replaces an ID of release 0.6.0, which names another client on each node of that release.
-fn unambiguous(id: &[u8]) -> &[u8] {
-    let number = parse_i64(id).and_then(|it| u64::try_from(it).ok()).filter(|it| *it > 0);
-    if number.is_some_and(|it| !CLUSTER_IDS.contains(&it)) { NOBODY } else { id }
 }

@@ -113,20 +113,20 @@ fn begin_proof(cx: &Ctx<'_>) -> CmdResult<Exchange> {
 pub struct Login<'a> {
     pub user: &'a [u8],
     pub address: &'a [u8],
-    /// The client's ID. A gateway of release 0.6.0 sends none.
-    pub id: Option<u64>,
+    /// The client's ID.
+    pub id: u64,
     /// The user needs a password on the gateway's node.
     pub has_password: bool,
 }
 
 impl<'a> Login<'a> {
     /// The payload of a trunk's OPEN frame: `1` or `0` for the password, the address, `#` and the
-    /// ID, a space and the user. Release 0.6.0 takes the ID for a part of the address.
+    /// ID, a space and the user.
     #[must_use]
     pub fn encode(self) -> Vec<u8> {
         let mut digits = itoa::Buffer::new();
-        let [mark, id] = self.id.map_or(["", ""], |id| ["#", digits.format(id)]).map(str::as_bytes);
-        [if self.has_password { b"1" } else { b"0" }, self.address, mark, id, b" ", self.user]
+        let id = digits.format(self.id).as_bytes();
+        [if self.has_password { b"1" } else { b"0" }, self.address, b"#", id, b" ", self.user]
             .concat()
     }
 
@@ -137,7 +137,7 @@ impl<'a> Login<'a> {
         let mut origin = fields.next()?.splitn(2, |&byte| byte == b'#');
         Some(Login {
             address: origin.next()?,
-            id: origin.next().and_then(|id| u64::try_from(parse_i64(id)?).ok()),
+            id: u64::try_from(parse_i64(origin.next()?)?).ok()?,
             user: fields.next()?,
             has_password: flag == b'1',
         })

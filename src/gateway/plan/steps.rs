@@ -9,9 +9,9 @@ use crate::commands::scripting::UNKNOWN_SCRIPT;
 use crate::commands::scripting::stepwise::{needs_steps, tagged_slot};
 use crate::gateway::outcome::Class;
 use crate::gateway::reply::{Reply, STEPWISE_ADVICE};
-use crate::gateway::round::{Block, Kind, Payload, Target};
+use crate::gateway::round::{Kind, Payload, Target};
 use crate::gateway::steps::{DeletingScript, Keys, Rehearsal, Rename, Step, Steps, Verdict};
-use crate::resp::{Encoder, OwnedRequest};
+use crate::resp::OwnedRequest;
 use crate::spec::{CmdError, CmdResult, Flags};
 use crate::state::scripting::scripts::CachedScript;
 
@@ -153,14 +153,6 @@ impl<'p> Planner<'p, '_> {
                 let flags = if *class == Class::Read { Flags::READONLY } else { Flags::WRITE };
                 let part = (Target::Slot(*slot), Payload::Encoded(std::mem::take(encoded)));
                 self.add((Kind::Slots, Nature { flags, class: *class }), Reply::Relayed, [part])
-            }
-            Step::Transaction(slot, requests) => {
-                let mut encoded = Encoder::default();
-                requests.iter().for_each(|request| encoded.request(request.as_raw().args()));
-                let block = Box::new(Block { encoded, count: requests.len(), scripts: Vec::new() });
-                let nature = Nature { flags: Flags::WRITE, class: Class::Write };
-                let part = (Target::Slot(*slot), Payload::Transaction(block));
-                self.add((Kind::Slots, nature), Reply::Relayed, [part])
             }
         };
         assert_eq!(planned, Planned::Added, "a step is alone in its round");

@@ -6,7 +6,7 @@ use bytes::{Bytes, BytesMut};
 
 use super::checker::Operation;
 use super::client::{digest, is_read, parse_key};
-use super::cluster::{NODES, Obstacle, TAGS};
+use super::cluster::{Obstacle, TAGS};
 use super::flushes;
 use super::steps::{Stored, has_room};
 use super::subscriber::CHANNEL;
@@ -150,10 +150,7 @@ impl Session {
             args.map(|it| Bytes::copy_from_slice(it.text().expect("a string"))).collect();
         args[0] = args[0].to_ascii_uppercase().into();
         if args[0] == "PEER" && matches!(&args[1][..], b"ROOM" | b"TAKE" | b"PUT") {
-            match env.checker.steps.has_old_shard && self.node >= NODES - 2 {
-                true => self.out.error("ERR unknown subcommand 'here'"),
-                false => self.serve(env, args.split_off(1)),
-            }
+            self.serve(env, args.split_off(1));
             self.is_asking = false;
         } else if args[0] == "PEER" {
             self.peer(env, &args);
@@ -332,7 +329,7 @@ impl Session {
         if args[0] == "SCAN" {
             return self.out.value(&sweeps::page(flushes::tag_of(args)));
         }
-        let steps = ["ROOM", "TAKE", "PUT", "DUMP", "PEXPIRETIME", "DEL", "RESTORE"];
+        let steps = ["ROOM", "TAKE", "PUT", "DEL"];
         if steps.iter().any(|name| args[0] == name) {
             return self.run_step(env, args);
         }
@@ -380,18 +377,14 @@ impl Session {
                     steps.delete(step);
                 }
             }
-            (b"DUMP", None) => return self.out.null(),
-            (b"DUMP", Some(stored)) => return self.out.bulk(&stored.value),
-            (b"PEXPIRETIME", stored) => return self.out.int(stored.map_or(-2, |it| it.expiry)),
             (b"DEL", stored) => {
                 self.out.int(stored.is_some().into());
                 steps.delete(step);
             }
-            (name, _) => {
-                assert!(name == b"PUT" || args[4..] == ["REPLACE", "ABSTTL"], "{args:?}");
+            _ => {
                 let expiry = Some(number(&args[2]) as i64).filter(|&it| it > 0).unwrap_or(-1);
                 let stored = Stored { value: args[3].to_vec(), expiry };
-                if name == b"PUT" && !has_room(step, stored.size()) {
+                if !has_room(step, stored.size()) {
                     return self.out.error("OOM full");
                 }
                 self.out.ok();

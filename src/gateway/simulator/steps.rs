@@ -44,7 +44,7 @@ impl Stepwise {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stored {
     pub value: Vec<u8>,
-    /// The reply to PEXPIRETIME.
+    /// Its Unix time of expiry, or -1.
     pub expiry: i64,
 }
 
@@ -91,8 +91,6 @@ pub struct StepChecker {
     pub tally: StepTally,
     /// The policy evicts only keys with a TTL.
     pub is_volatile: bool,
-    /// The last shard runs release 0.6.0.
-    pub has_old_shard: bool,
     /// The clients whose routers must stop, as before their node exits.
     pub stopped: BTreeSet<usize>,
     /// The values of the cluster, each under the operation that its key names.

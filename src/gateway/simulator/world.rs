@@ -176,7 +176,6 @@ impl<'a> World<'a> {
         checker.resends_without_effect = flaw == Some(Flaw::NoackIsResent);
         let is_volatile = seed % 3 == 2;
         checker.steps.is_volatile = is_volatile;
-        checker.steps.has_old_shard = seed % 4 == 3;
         checker.flushes.may_evict = !is_volatile;
         let has_outage_timeout = contains_outages && flaw != Some(Flaw::OutagesAreNotContained);
         // Without an outage timeout, only `gateway-timeout` ends the wait for a lost shard.

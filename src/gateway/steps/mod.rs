@@ -42,8 +42,6 @@ pub(super) enum Step {
         class: Class,
         encoded: Vec<u8>,
     },
-    /// The requests from MULTI to EXEC, which write to this slot.
-    Transaction(Slot, Vec<OwnedRequest>),
     /// No request, so that the worker can serve its other connections.
     Pause,
 }

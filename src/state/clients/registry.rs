@@ -23,9 +23,8 @@ const STRIPES: usize = 8;
 const WALKED_MAX: usize = 64;
 
 /// The IDs of the clients of cluster nodes. Each node starts at a random one of the lower half, so
-/// an ID names one client in the whole cluster. Release 0.6.0 has none of them, and a double holds
-/// each exactly.
-pub const CLUSTER_IDS: Range<u64> = 1 << 32..1 << 52;
+/// an ID names one client in the whole cluster. A double holds each exactly.
+const CLUSTER_IDS: Range<u64> = 1 << 32..1 << 52;
 
 /// The reply to a connection beyond `maxclients`.
 pub const FULL: &[u8] = b"-ERR max number of clients reached\r\n";
@@ -172,11 +171,9 @@ impl Registry {
     }
 
     /// Makes a connection a gateway's link for the client with this address and ID.
-    pub fn make_link(&self, link: &ClientShared, address: &str, id: Option<u64>) {
+    pub fn make_link(&self, link: &ClientShared, address: &str, id: u64) {
         link.forward_for(address, id);
-        if let Some(id) = id {
-            self.links.insert(id, link.id);
-        }
+        self.links.insert(id, link.id);
     }
 
     /// Hides a killed connection, and keeps `reply` until the connection is closed.

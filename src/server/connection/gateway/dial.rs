@@ -35,13 +35,9 @@ pub(super) fn open(
     }
     let user = client.user.as_ref().expect("an accepted client has a user");
     let address = client.shared.peer.as_bytes();
-    let login = Login {
-        user: &user.name,
-        address,
-        id: Some(client.shared.id),
-        has_password: !user.no_password,
-    }
-    .encode();
+    let login =
+        Login { user: &user.name, address, id: client.shared.id, has_password: !user.no_password }
+            .encode();
     if login.len() > PAYLOAD_MAX {
         let error = b"-ERR The user's name is too long for the gateway\r\n";
         return Err(LinkFailure::Denied(error.to_vec()));

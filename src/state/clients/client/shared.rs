@@ -97,8 +97,7 @@ const _: () = assert!(size_of::<ClientShared>() + 2 * size_of::<usize>() <= 512)
 #[derive(Debug)]
 struct Principal {
     address: Box<str>,
-    /// A gateway of release 0.6.0 sends none.
-    id: Option<u64>,
+    id: u64,
 }
 
 /// The name of the connections with which the console and `redpoll top` query a node.
@@ -254,11 +253,11 @@ impl ClientShared {
     /// The ID by which clients know the connection. A link has that of the gateway's client.
     #[must_use]
     pub fn public_id(&self) -> u64 {
-        self.forwarded_for.get().and_then(|principal| principal.id).unwrap_or(self.id)
+        self.forwarded_for.get().map_or(self.id, |principal| principal.id)
     }
 
     /// Makes the connection a gateway's link for the client with this address and ID.
-    pub(in crate::state::clients) fn forward_for(&self, address: &str, id: Option<u64>) {
+    pub(in crate::state::clients) fn forward_for(&self, address: &str, id: u64) {
         self.forwarded_for.get_or_init(|| Box::new(Principal { address: address.into(), id }));
         self.recount();
     }

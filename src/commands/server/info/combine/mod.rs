@@ -71,11 +71,10 @@ pub fn combine(primaries: &[String], asked: usize, spares: &[String], home: &str
     primaries.sort_by_key(Parsed::is_loading);
     let nodes = if primaries.is_empty() { std::slice::from_ref(&home) } else { &primaries };
     // A later line of a node replaces an earlier one, and those of the own node are the newest.
-    let figures: Option<Vec<_>> = nodes.iter().map(|node| node.section(nodes::TITLE)).collect();
     let spares: Vec<_> = spares.iter().map(|text| Parsed::new(text)).collect();
-    let others = spares.iter().chain([&home]).filter_map(|node| node.section(nodes::TITLE));
-    let figures: Option<BTreeMap<&str, &str>> =
-        figures.map(|all| all.into_iter().chain(others).flatten().copied().collect());
+    let all = nodes.iter().chain(&spares).chain([&home]);
+    let figures: BTreeMap<&str, &str> =
+        all.filter_map(|node| node.section(nodes::TITLE)).flatten().copied().collect();
     let mut lines = Lines::new();
     for section in SECTIONS {
         let nodes: Vec<_> = nodes.iter().filter_map(|node| node.section(section.title)).collect();
@@ -83,8 +82,7 @@ pub fn combine(primaries: &[String], asked: usize, spares: &[String], home: &str
             continue;
         }
         let home = home.section(section.title);
-        let answers =
-            Answers { nodes, home, figures: figures.as_ref(), asked, answered: primaries.len() };
+        let answers = Answers { nodes, home, figures: &figures, asked, answered: primaries.len() };
         lines.head(section.title);
         for field in section.fields {
             answers.write(field, Rule::of(section, field), &mut lines);
@@ -111,8 +109,8 @@ struct Answers<'a> {
     /// The first is the node that [`Rule::OnePrimary`] describes.
     nodes: Vec<&'a Pairs<'a>>,
     home: Option<&'a Pairs<'a>>,
-    /// Each node's line of the section [`nodes::TITLE`]. `None` if a primary runs release 0.6.0.
-    figures: Option<&'a BTreeMap<&'a str, &'a str>>,
+    /// Each node's line of the section [`nodes::TITLE`].
+    figures: &'a BTreeMap<&'a str, &'a str>,
     asked: usize,
     answered: usize,
 }
@@ -188,19 +186,12 @@ impl Answers<'_> {
         let shown = |number: Option<Number>| number.map(|it| it.to_string()).or_else(first);
         match rule {
             Rule::Sum => shown(numbers.reduce(Number::plus)),
-            Rule::EveryNode => match self.figures {
-                Some(lines) => {
-                    let pairs = lines.values().flat_map(|line| line.split(','));
-                    let parts = pairs.filter_map(|it| it.strip_prefix(name)?.strip_prefix('='));
-                    Some(
-                        parts
-                            .filter_map(|it| it.parse().ok())
-                            .fold(0, u64::saturating_add)
-                            .to_string(),
-                    )
-                }
-                None => shown(numbers.max()),
-            },
+            Rule::EveryNode => {
+                let pairs = self.figures.values().flat_map(|line| line.split(','));
+                let parts = pairs.filter_map(|it| it.strip_prefix(name)?.strip_prefix('='));
+                let sum = parts.filter_map(|it| it.parse().ok()).fold(0, u64::saturating_add);
+                Some(sum.to_string())
+            }
             Rule::Max => shown(numbers.max()),
             Rule::Min => shown(numbers.min()),
             Rule::Mean(weights) => shown(self.mean(name, weights)),

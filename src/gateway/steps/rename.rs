@@ -6,25 +6,20 @@
 //! such as a logout. So the source gives up only a value that may be evicted, and that is no larger
 //! than the probe. Otherwise it replies with the value's size, and the probe is repeated with that.
 
-mod by_restore;
-
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
-use self::by_restore::ByRestore;
 use super::{Action, Step, fail};
 use crate::base::Slot;
 use crate::commands::gateway::rename::{SMALL_VALUE, TOO_LARGE, size_max};
 use crate::gateway::Context;
 use crate::gateway::merge::{UNEXPECTED, may_have_run};
 use crate::gateway::outcome::Class;
-use crate::resp::{OwnedRequest, RawRequest, encode_command, scanner};
+use crate::resp::{RawRequest, encode_command, scanner};
 use crate::state::metrics::incompatible::{Conflict, KeySpan, Reason};
 
 /// A value that outgrows so many probes is refused.
 const PROBES_MAX: u32 = 4;
-/// The reply of a primary that runs release 0.6.0.
-const UNKNOWN_STEP: &[u8] = b"-ERR unknown subcommand ";
 
 /// The sizes of the large values that this node's gateway carries, or is about to.
 static RESERVED: AtomicUsize = AtomicUsize::new(0);
@@ -52,9 +47,6 @@ enum Stage {
     Taking,
     /// The source no longer has the value, or may no longer have it.
     Taken,
-    /// The same, with the source's reply.
-    Putting(Vec<u8>),
-    ByRestore(ByRestore),
 }
 
 pub(in crate::gateway) struct Rename {
@@ -90,9 +82,8 @@ impl Rename {
     }
 
     fn next_action(&mut self, reply: Vec<u8>, cx: &Context<'_>) -> Action {
-        match &mut self.stage {
+        match self.stage {
             Stage::Start => self.probe(),
-            Stage::Probing | Stage::Taking if reply.starts_with(UNKNOWN_STEP) => self.fall_back(cx),
             Stage::Probing if reply[0] == b'-' => Action::Reply(reply),
             Stage::Probing => {
                 self.stage = Stage::Taking;
@@ -102,17 +93,7 @@ impl Rename {
                 step(Class::Write, &[b"PEER", b"TAKE", &self.source, size.as_bytes()])
             }
             Stage::Taking => self.on_taken(reply, cx),
-            // The destination's slot has moved to such a primary since the probe.
-            Stage::Putting(taken) if reply.starts_with(UNKNOWN_STEP) => {
-                let taken = std::mem::take(taken);
-                self.stage = Stage::Taken;
-                let (value, expiry) = read_taken(&taken).expect("it was read before");
-                let key = &self.destination[..];
-                let args = [&b"RESTORE"[..], key, expiry.as_bytes(), value, b"REPLACE", b"ABSTTL"];
-                Action::Run(Step::Command(OwnedRequest::from_args(args)))
-            }
-            Stage::Taken | Stage::Putting(_) => Action::Reply(reply),
-            Stage::ByRestore(steps) => steps.resume(reply, [&self.source, &self.destination], cx),
+            Stage::Taken => Action::Reply(reply),
         }
     }
 
@@ -134,10 +115,7 @@ impl Rename {
         let Some((value, expiry)) = read_taken(&reply) else {
             return Action::Reply(UNEXPECTED.to_vec());
         };
-        let put =
-            step(Class::Write, &[b"PEER", b"PUT", &self.destination, expiry.as_bytes(), value]);
-        self.stage = Stage::Putting(reply);
-        put
+        step(Class::Write, &[b"PEER", b"PUT", &self.destination, expiry.as_bytes(), value])
     }
 
     /// Probes again for a value of this size, and for some growth.
@@ -153,27 +131,12 @@ impl Rename {
         }
     }
 
-    #[cold]
-    fn fall_back(&mut self, cx: &Context<'_>) -> Action {
-        match ByRestore::new([&self.source, &self.destination], cx) {
-            Ok(steps) => {
-                self.stage = Stage::ByRestore(steps);
-                Action::Run(Step::Pause)
-            }
-            Err(error) => fail(&error, cx),
-        }
-    }
-
     pub(super) fn has_effect(&self) -> bool {
-        match &self.stage {
-            Stage::ByRestore(steps) => steps.has_effect(),
-            stage => matches!(stage, Stage::Taken | Stage::Putting(_)),
-        }
+        matches!(self.stage, Stage::Taken)
     }
 
     pub(super) fn heap_bytes(&self) -> usize {
-        let value = if let Stage::Putting(taken) = &self.stage { taken.capacity() } else { 0 };
-        self.source.capacity() + self.destination.capacity() + value
+        self.source.capacity() + self.destination.capacity()
     }
 }
 
