@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use super::Layout;
+use super::layout::Layout;
 use super::merge::decode;
 use crate::base::NodeId;
 use crate::commands::server::info::{Scope, combine, has_only_figures, scope};

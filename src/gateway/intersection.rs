@@ -11,7 +11,7 @@
 //! the result is always the intersection of the last replies.
 
 use super::merge;
-use super::round::Payload;
+use super::part::{END_OF_HINT, Narrowed, Payload};
 use crate::config::Settings;
 use crate::resp::{Encoder, encode_command};
 
@@ -19,15 +19,6 @@ use crate::resp::{Encoder, encode_command};
 const SMALL_MAX: &str = "256";
 /// A member that goes to a node and back costs about as much as fetching this many.
 const FETCHES_PER_CANDIDATE: usize = 4;
-/// Ends the effect of a hint.
-pub(super) const END_OF_HINT: &[u8] = b"*2\r\n$4\r\nPEER\r\n$6\r\nNARROW\r\n";
-
-/// One slot's encoded SINTER, with its encoded hint.
-#[derive(Debug)]
-pub(super) struct Narrowed {
-    pub hint: Vec<u8>,
-    pub request: Vec<u8>,
-}
 
 impl Narrowed {
     /// The payload of the first phase.

@@ -1,29 +1,30 @@
 //! The gateway (layer 7): the state machine, without I/O, that shows a client the cluster as one
 //! standalone server. `docs/internals/gateway.md` has the rules and their reasons.
 //!
+//! A module imports only those above it, which `tests/tidy` enforces.
+//!
 //! | module | job |
 //! |---|---|
-//! | `layout` | the primaries of a cluster view |
-//! | `plan` | turns the client's requests into a round, by their routes |
-//! | `round` | the requests in progress, and the order of their replies |
-//! | `effect` | what a request changes in its connection |
-//! | `reply`, `merge`, `info`, `every_node` | combine the replies of several nodes |
-//! | `element_set` | finds the equal elements of those replies |
-//! | `intersection` | the phases of a SINTER across slots |
-//! | `scoped` | the parts of a request for all slots |
-//! | `steps` | requests that run as a series of ordinary requests |
-//! | `retry` | decides when and where to send a refused request again |
-//! | `outcome` | the table of what happens to a request whose node does not answer |
-//! | `outages` | since when each primary has been unavailable |
-//! | `link`, `framer` | the protocol with one node's session |
-//! | `links` | a connection's links, and which of them have changed |
+//! | `layout`, `outages` | the primaries of a cluster view, and since when each is unavailable |
+//! | `part`, `remote` | what one node runs, and what it keeps for the client |
+//! | `outcome` | the table of what happens to a part whose node does not answer |
+//! | `retry` | decides when and where to send a refused part again |
+//! | `wait_limit`, `tracking` | the limit of WAIT, and the options of CLIENT TRACKING |
 //! | `pushes` | messages and invalidations from several nodes |
-//! | `subscriptions` | the client's subscriptions, and their confirmations |
-//! | `gap` | when a subscriber that may have missed messages is closed |
-//! | `tracking` | the options of CLIENT TRACKING, which each link repeats |
+//! | `gap`, `subscriptions` | the client's subscriptions, and when a gap in them closes it |
+//! | `effect` | what a request changes in its connection |
+//! | `element_set`, `merge`, `info`, `every_node` | combine the replies of several nodes |
+//! | `intersection`, `scoped` | the further parts of a SINTER, and of a request for all slots |
+//! | `reply` | the rule for each request's reply |
+//! | `round` | the requests in progress, and the order of their replies |
+//! | `framer`, `link`, `links` | the protocol with one node's session, and a connection's links |
+//! | `context` | the server state that a router is lent |
+//! | `steps` | requests that run as a series of ordinary requests |
+//! | `plan` | turns the client's requests into a round, by their routes |
 //! | `router` | one connection: it joins the above |
 //! | `trunk` | many links on one socket |
 
+mod context;
 mod effect;
 mod element_set;
 mod every_node;
@@ -37,8 +38,10 @@ mod links;
 mod merge;
 mod outages;
 mod outcome;
+mod part;
 mod plan;
 mod pushes;
+mod remote;
 mod reply;
 mod retry;
 mod round;
@@ -52,50 +55,8 @@ mod tracking;
 pub(crate) mod trunk;
 mod wait_limit;
 
+pub(crate) use context::Context;
 pub(crate) use layout::Layout;
 pub(crate) use outages::Outages;
 pub(crate) use round::RoundPool;
 pub(crate) use router::{CANCEL_WAIT, Closure, HOME, LinkFailure, Next, Router, Transport};
-
-use std::time::Duration;
-
-use crate::base::Millis;
-use crate::commands::Table;
-use crate::commands::scripting::stepwise::RunningScripts;
-use crate::config::Settings;
-use crate::resp::{BufferPool, Parsed};
-use crate::state::metrics::incompatible::Conflict;
-use crate::state::{Client, Server};
-
-/// The server state that the I/O driver passes to a [`Router`] for one step.
-pub(crate) struct Context<'a> {
-    pub server: &'a Server,
-    pub settings: &'a Settings,
-    pub table: &'static Table,
-    /// The client of the home session, which has the user, the database and the protocol.
-    pub client: &'a mut Client,
-    /// Appends a request to those that the home session has parsed. If that returns false, the
-    /// request goes to the output of the home session's link instead.
-    pub pass_home: &'a mut dyn FnMut(Parsed<'_>, &Client, &mut BufferPool) -> bool,
-    pub buffers: &'a mut BufferPool,
-    pub rounds: &'a mut RoundPool,
-    /// The scripts that the worker runs in steps.
-    pub scripts: &'a RunningScripts,
-    pub rng: &'a mut crate::base::Rng,
-    pub now: Millis,
-    pub read_unix_clock: fn() -> Duration,
-}
-
-impl Context<'_> {
-    /// Counts an error reply that the router writes itself.
-    fn count_error(&self, text: &str) {
-        let worker = self.client.shared.worker();
-        self.server.stats.count_error(worker, text);
-    }
-
-    /// Records a request that sharding refuses, or that it would refuse if this single shard grew.
-    #[cold]
-    fn record_refusal(&self, conflict: Conflict) {
-        self.server.stats.incompatible.record(conflict, self.client, self.settings, self.now);
-    }
-}

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use super::Layout;
+use super::layout::Layout;
 use crate::base::{Millis, NodeId, SlotSet};
 use crate::config::Settings;
 

@@ -1,6 +1,6 @@
 //! Pushes: the messages and invalidations of several nodes, merged as if they came from one server.
 
-use super::link::Remote;
+use super::remote::Remote;
 use crate::resp::{Encoder, scanner};
 use crate::state::clients::{monitors, tracking};
 

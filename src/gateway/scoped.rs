@@ -1,15 +1,8 @@
 //! The part of a request for all slots that covers one [scope](crate::commands::gateway::scope).
 
-use super::round::{Payload, Target};
+use super::part::{Payload, Scoped, Target};
 use crate::commands::gateway::scope::Scope;
 use crate::resp::{encode_command, scanner};
-
-/// An encoded request, with the encoded hint that gives it its scope.
-#[derive(Debug)]
-pub(super) struct Scoped {
-    pub hint: Vec<u8>,
-    pub request: Vec<u8>,
-}
 
 /// The parts that must follow one whose node has served only some slots of its scope.
 pub(super) type Rest = Vec<(Target, Payload)>;

@@ -3,7 +3,7 @@
 //! No node can confirm those writes any more. The limit lasts until the client has been told and
 //! then writes again, so that a client that repeats its WAIT gets no false confirmation.
 
-use super::round::least;
+use super::part::least;
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct WaitLimit {

@@ -1,4 +1,4 @@
-//! The order of the parts of the cluster and server modules.
+//! The order of the parts of the cluster, gateway and server modules.
 
 use crate::Breach;
 use crate::source::Source;
@@ -26,6 +26,38 @@ const CLUSTER: &[&str] = &[
     "machine",
     "balance",
     "autopilot",
+];
+
+/// The parts of the gateway module, likewise.
+const GATEWAY: &[&str] = &[
+    "layout",
+    "outages",
+    "part",
+    "remote",
+    "outcome",
+    "retry",
+    "wait_limit",
+    "tracking",
+    "pushes",
+    "gap",
+    "subscriptions",
+    "effect",
+    "element_set",
+    "merge",
+    "info",
+    "every_node",
+    "intersection",
+    "scoped",
+    "reply",
+    "round",
+    "framer",
+    "link",
+    "links",
+    "context",
+    "steps",
+    "plan",
+    "router",
+    "trunk",
 ];
 
 /// The parts of the server module, likewise.
@@ -77,6 +109,8 @@ pub fn check(source: &Source) -> Vec<Breach> {
     let module = source.module_path();
     let (rule, order, own) = match module[..] {
         ["cluster", own, ..] => ("cluster", CLUSTER, own),
+        // The simulator is a test, which drives the whole module.
+        ["gateway", own, ..] if own != "simulator" => ("gateway", GATEWAY, own),
         ["server", own, ..] => ("server", SERVER, own),
         _ => return Vec::new(),
     };
@@ -100,6 +134,17 @@ fn imports_against_the_order_of_the_cluster_are_found() {
     assert_eq!(broken("use super::super::machine::Machine;"), ["cluster"]);
     assert_eq!(broken("use crate::cluster::Machine;"), ["cluster"]);
     assert_eq!(rules_broken("src/cluster/jobs.rs", "use super::ownership::ByLog;"), ["cluster"]);
+}
+
+#[test]
+fn imports_against_the_order_of_the_gateway_are_found() {
+    let broken = |text| rules_broken("src/gateway/reply.rs", text);
+    assert_eq!(
+        broken("use super::{merge, part::Payload};\nuse crate::commands::gateway;"),
+        [""; 0]
+    );
+    assert_eq!(broken("use super::round::Round;"), ["gateway"]);
+    assert_eq!(broken("use crate::gateway::Context;"), ["gateway"]);
 }
 
 #[test]

@@ -3,9 +3,9 @@
 use super::{Call, Planned, Planner, shards};
 use crate::base::{Release, Slot, SlotSet};
 use crate::commands::gateway::scope::Scope;
+use crate::gateway::part::Scoped;
 use crate::gateway::reply::Reply;
 use crate::gateway::round::Kind;
-use crate::gateway::scoped::Scoped;
 use crate::resp::encode_command;
 use crate::spec::Merge;
 

@@ -6,8 +6,9 @@ use crate::commands::acl::DENIALS_SHOWN;
 use crate::commands::gateway::clients::{Broadcast, broadcast, is_kill_by_address};
 use crate::gateway::effect::Effect;
 use crate::gateway::every_node::{Inquiry, Question};
+use crate::gateway::part::{Payload, Target};
 use crate::gateway::reply::Reply;
-use crate::gateway::round::{Kind, Payload, Target};
+use crate::gateway::round::Kind;
 use crate::resp::encode_command;
 
 impl Planner<'_, '_> {

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use super::{Call, Planned, Planner, is_read};
 use crate::commands::server::info::{section_set, with_policy};
 use crate::gateway::info::{Sharing, primaries, spares};
+use crate::gateway::part::{Payload, Target};
 use crate::gateway::reply::Reply;
-use crate::gateway::round::{Kind, Payload, Target};
+use crate::gateway::round::Kind;
 use crate::resp::{Encoder, encode_command};
 use crate::spec::{Flags, Route};
 

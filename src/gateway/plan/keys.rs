@@ -7,9 +7,10 @@ use super::{Call, Planned, Planner, is_read};
 use crate::base::Slot;
 use crate::commands::admission;
 use crate::commands::gateway::CROSS_SLOT;
-use crate::gateway::intersection::{Intersection, Narrowed};
+use crate::gateway::intersection::Intersection;
+use crate::gateway::part::{Narrowed, Payload, Target};
 use crate::gateway::reply::Reply;
-use crate::gateway::round::{Kind, Payload, Target};
+use crate::gateway::round::Kind;
 use crate::resp::{RawRequest, encode_command};
 use crate::spec::{CmdError, CmdResult, Merge};
 

@@ -3,8 +3,9 @@
 use super::{Call, Planned, Planner};
 use crate::commands::gateway::cursor::{Cursor, Forms};
 use crate::commands::scan::read_cursor;
+use crate::gateway::part::{Payload, Target};
 use crate::gateway::reply::Reply;
-use crate::gateway::round::{Kind, Payload, Target};
+use crate::gateway::round::Kind;
 use crate::resp::Encoder;
 use crate::spec::CmdResult;
 

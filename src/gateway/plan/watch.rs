@@ -4,8 +4,9 @@ use super::{Call, Modes, OK, Planned, Planner, owner_of};
 use crate::base::{NodeId, Slot};
 use crate::commands::gateway::CROSS_SLOT;
 use crate::gateway::effect::Effect;
+use crate::gateway::part::Target;
 use crate::gateway::reply::aborted_exec;
-use crate::gateway::round::{Kind, Target};
+use crate::gateway::round::Kind;
 use crate::spec::{CmdError, CmdResult};
 use crate::state::metrics::incompatible::{Conflict, KeySpan, Reason};
 

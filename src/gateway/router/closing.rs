@@ -5,7 +5,7 @@
 
 use super::{HOME, LinkFailure, Router, Transport};
 use crate::base::Millis;
-use crate::gateway::Context;
+use crate::gateway::context::Context;
 use crate::gateway::effect::Effect;
 use crate::gateway::merge::{BURST_NOTICE, NO_EFFECT};
 

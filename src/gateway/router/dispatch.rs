@@ -11,12 +11,13 @@ use super::outcomes::Incident;
 use super::{Closure, HOME, Router, Transport};
 use crate::base::{Millis, NodeId};
 use crate::cluster::view::ViewNode;
-use crate::gateway::Context;
+use crate::gateway::context::Context;
 use crate::gateway::effect::Effect;
 use crate::gateway::link::{Hints, Link};
 use crate::gateway::outcome::{Class, Event};
+use crate::gateway::part::{Target, least};
 use crate::gateway::retry::{Cause, Decision, Redirect, Refusal, Retry, Situation};
-use crate::gateway::round::{Run, State, Target, least};
+use crate::gateway::round::{Run, State};
 use crate::script::Sha;
 
 /// The longest wait for an optional part.

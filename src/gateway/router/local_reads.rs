@@ -6,9 +6,10 @@
 use std::sync::atomic::Ordering;
 
 use super::{Router, Transport};
-use crate::gateway::Context;
+use crate::gateway::context::Context;
 use crate::gateway::link::Link;
-use crate::gateway::round::{Kind, Target};
+use crate::gateway::part::Target;
+use crate::gateway::round::Kind;
 
 impl<T: Transport> Router<T> {
     /// Whether the next round may be local. A write that the router has given up may still run, and

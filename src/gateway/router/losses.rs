@@ -9,10 +9,11 @@ use std::rc::Rc;
 use super::outcomes::Incident;
 use super::{Closure, HOME, Router, Transport};
 use crate::base::NodeId;
+use crate::gateway::context::Context;
 use crate::gateway::effect::Effect;
+use crate::gateway::layout::Layout;
 use crate::gateway::outcome::{Class, Event};
 use crate::gateway::retry::{Cause, Refusal};
-use crate::gateway::{Context, Layout};
 
 /// The most lost trunks to one node that a connection remembers. Each new link revokes them, so
 /// only a node that keeps losing links before their first reply reaches this number.

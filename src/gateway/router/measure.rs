@@ -5,7 +5,7 @@
 //! grant for it. A long pipeline then keeps no grant for long.
 
 use super::{Router, Transport};
-use crate::gateway::Context;
+use crate::gateway::context::Context;
 use crate::gateway::round::Run;
 
 impl<T: Transport> Router<T> {

@@ -4,8 +4,8 @@
 use super::{HOME, Router, Transport};
 use crate::base::{Millis, NodeId};
 use crate::cluster::view::ViewNode;
-use crate::gateway::Context;
-use crate::gateway::round::Target;
+use crate::gateway::context::Context;
+use crate::gateway::part::Target;
 
 impl<T: Transport> Router<T> {
     /// The nodes that the round has not passed over: the live primaries, then the gateway's own.

@@ -5,12 +5,13 @@ use std::sync::atomic::Ordering;
 
 use super::{Closure, Router, Transport};
 use crate::base::NodeId;
-use crate::gateway::Context;
+use crate::gateway::context::Context;
 use crate::gateway::effect::Effect;
 use crate::gateway::merge::{BURST_NOTICE, NO_EFFECT};
 use crate::gateway::outcome::{Class, Event, Outcome, Situation, outcome};
+use crate::gateway::part::Target;
 use crate::gateway::retry::Refusal;
-use crate::gateway::round::{State, Target};
+use crate::gateway::round::State;
 use crate::resp::Encoder;
 
 /// An event, and the parts of one node that it concerns.

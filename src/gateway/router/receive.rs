@@ -6,10 +6,11 @@ use crate::base::Millis;
 use crate::commands::gateway::fence::{is_busy, is_retryable};
 use crate::gateway::effect::Effect;
 use crate::gateway::link::Event;
+use crate::gateway::part::{Payload, Target};
 use crate::gateway::pushes::{self, Push};
 use crate::gateway::reply::ABORTED;
 use crate::gateway::retry::{Cause, Refusal};
-use crate::gateway::round::{Kind, Payload, State, Target};
+use crate::gateway::round::{Kind, State};
 use crate::resp::Proto;
 use crate::resp::scanner::{self, Malformed};
 

@@ -15,7 +15,7 @@ use super::restore::Remainder;
 use super::{Closure, HOME, Router, Transport};
 use crate::base::{Millis, NodeId};
 use crate::commands::gateway::peer::{TARGET_FOUND, TARGET_MISSING};
-use crate::gateway::Context;
+use crate::gateway::context::Context;
 use crate::gateway::effect::Effect;
 use crate::gateway::tracking::{Recipient, Search};
 

@@ -3,7 +3,7 @@
 
 use super::{Router, Transport};
 use crate::base::Millis;
-use crate::gateway::Context;
+use crate::gateway::context::Context;
 
 /// The interval at which the router tries again, while a node is unavailable.
 const INTERVAL: Millis = Millis(200);

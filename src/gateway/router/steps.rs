@@ -4,7 +4,7 @@
 //! So the router is busy until the request has its reply, and plans none of the later requests.
 
 use super::{Closure, Router, Transport};
-use crate::gateway::Context;
+use crate::gateway::context::Context;
 use crate::gateway::plan::Planner;
 use crate::gateway::steps::{Action, Steps};
 

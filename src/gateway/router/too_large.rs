@@ -1,7 +1,7 @@
 //! The refusal of a request for which the memory account will never have room.
 
 use super::{Router, Transport};
-use crate::gateway::Context;
+use crate::gateway::context::Context;
 use crate::resp::Encoder;
 use crate::spec::CmdError;
 use crate::state::memory::account::FREE_MAX;

@@ -7,14 +7,16 @@
 use super::restore::Remainder;
 use super::{Closure, HOME, Router, Transport};
 use crate::base::{Millis, NodeId};
+use crate::gateway::context::Context;
 use crate::gateway::effect::Effect;
+use crate::gateway::layout::Layout;
 use crate::gateway::link::TrackingRequest;
+use crate::gateway::part::{Payload, Target};
 use crate::gateway::plan::OK;
 use crate::gateway::pushes::{self, INVALIDATE_ALL};
 use crate::gateway::reply::Reply;
-use crate::gateway::round::{Payload, Target, Traits};
+use crate::gateway::round::Traits;
 use crate::gateway::tracking::{Mode, Options, Recipient};
-use crate::gateway::{Context, Layout};
 use crate::resp::Proto;
 
 impl<T: Transport> Router<T> {

@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use super::{Closure, Router, Transport};
 use crate::commands::admission;
 use crate::commands::monitor::show_on_gateways;
-use crate::gateway::Context;
+use crate::gateway::context::Context;
 use crate::gateway::effect::Effect;
 use crate::resp::scanner;
 use crate::state::clients::pubsub::SubscriptionKind;

@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 
 use super::{Action, Step};
-use crate::gateway::Context;
+use crate::gateway::context::Context;
 use crate::gateway::reply::aborted_exec;
 use crate::resp::{Encoder, OwnedRequest, RawRequest, scanner};
 

@@ -3,7 +3,7 @@
 use super::listing::Listing;
 use super::{Action, Step, cursor_forms, find_command};
 use crate::commands::permission;
-use crate::gateway::Context;
+use crate::gateway::context::Context;
 
 pub(in crate::gateway) struct Keys(Listing);
 

@@ -15,7 +15,7 @@ pub(super) use self::epilogue::Epilogue;
 pub(super) use self::keys::Keys;
 pub(super) use self::rename::Rename;
 pub(super) use self::script::{DeletingScript, Rehearsal, Verdict};
-use super::Context;
+use super::context::Context;
 use super::merge::may_have_run;
 use super::outcome::Class;
 use super::reply::write_partial_failure;

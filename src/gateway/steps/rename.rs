@@ -12,7 +12,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use super::{Action, Step, fail};
 use crate::base::Slot;
 use crate::commands::gateway::rename::{SMALL_VALUE, TOO_LARGE, size_max};
-use crate::gateway::Context;
+use crate::gateway::context::Context;
 use crate::gateway::merge::{UNEXPECTED, may_have_run};
 use crate::gateway::outcome::Class;
 use crate::resp::{RawRequest, encode_command, scanner};

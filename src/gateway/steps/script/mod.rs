@@ -15,7 +15,7 @@ use super::{Action, Step, counted, cursor_forms, encode, find_command};
 use crate::base::Millis;
 use crate::commands::permission::{self, DenialLog};
 use crate::commands::scripting::stepwise::{Input, Output, Suspendable, check_command, log};
-use crate::gateway::Context;
+use crate::gateway::context::Context;
 use crate::gateway::merge::may_have_run;
 use crate::resp::{OwnedRequest, RawRequest};
 use crate::script::{Cleanup, ScriptError, hex_digest};

@@ -11,7 +11,7 @@ use crate::base::{Millis, Slot};
 use crate::commands::admission::each_routed_key;
 use crate::commands::permission;
 use crate::commands::scripting::stepwise::{Input, Output, Suspendable, cleanup_by};
-use crate::gateway::Context;
+use crate::gateway::context::Context;
 use crate::gateway::steps::{Action, Step};
 use crate::resp::{Encoder, RawRequest};
 use crate::script::Cleanup;
