@@ -78,14 +78,19 @@ impl<T: Transport> Router<T> {
         }
     }
 
-    /// Ends the connection, because its node is about to exit. A round in which a request may have
-    /// had an effect runs to its end, because that request's reply may follow one that needs a
-    /// retry. Otherwise the router sends no further request.
+    /// Ends the connection, because its node is about to exit.
     pub fn stop(&mut self) {
+        self.close_after_effects(Closure::Ordinary);
+    }
+
+    /// Closes the connection after a planned change. A round in which a request may have had an
+    /// effect runs to its end, because that request's reply may follow one that needs a retry.
+    /// Otherwise the router sends no further request.
+    pub(super) fn close_after_effects(&mut self, closure: Closure) {
         let has_reply_at_stake = !self.is_blocked() && self.round.started_effects() > 0;
         match has_reply_at_stake || self.has_unfinished_change() {
-            true => self.closure_after_round = Some(Closure::Ordinary),
-            false => self.close(Closure::Ordinary),
+            true => _ = self.closure_after_round.get_or_insert(closure),
+            false => self.close(closure),
         }
     }
 

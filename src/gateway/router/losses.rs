@@ -152,7 +152,10 @@ impl<T: Transport> Router<T> {
         if link.has_late_write() {
             self.close_without_steps(closure);
         } else if remote.monitors || (remote.is_subscribed() && !self.restores_subscriptions()) {
-            self.close(closure);
+            match closure {
+                Closure::PrimaryChanged => self.close_after_effects(closure),
+                _ => self.close(closure),
+            }
         }
         if let Some(wanted) = self.modes.subscriptions.as_mut().filter(|_| remote.is_subscribed()) {
             wanted.gap.open();

@@ -97,7 +97,7 @@ impl<T: Transport> Router<T> {
         let mut differing = self.differing_nodes(wanted, holder, cx);
         differing.extend(new_holder.filter(|_| !differing.contains(&new_holder)).map(Some));
         if !(differing.is_empty() || self.contains_outages) {
-            self.close(Closure::PrimaryChanged);
+            self.close_after_effects(Closure::PrimaryChanged);
             return Remainder::Nothing;
         }
         let is_stand_in = holder.is_some_and(|node| !self.layout.is_first(node));
@@ -136,7 +136,7 @@ impl<T: Transport> Router<T> {
     #[cold]
     pub(super) fn on_resubscribed(&mut self, now: Millis) {
         if !self.restores_subscriptions() {
-            return self.close(Closure::PrimaryChanged);
+            return self.close_after_effects(Closure::PrimaryChanged);
         }
         self.modes.subscriptions.iter_mut().for_each(|wanted| wanted.gap.end(now));
         self.restoration.request();

@@ -44,7 +44,7 @@ impl<T: Transport> Router<T> {
     /// Closes a monitor that misses a node, as after that node has joined or returned.
     pub(super) fn check_monitor(&mut self) {
         if self.modes.is_monitor && !self.monitors_all() {
-            self.close(Closure::PrimaryChanged);
+            self.close_after_effects(Closure::PrimaryChanged);
         }
     }
 

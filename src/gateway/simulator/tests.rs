@@ -87,6 +87,13 @@ fn planned_changes_lose_no_reply_and_no_slot() {
 }
 
 #[test]
+fn subscriber_gets_its_writes_replies_before_a_failover_closes_it() {
+    for seed in [8, 79] {
+        run(seed..seed + 1, EXTENDED);
+    }
+}
+
+#[test]
 fn failures_shift_no_reply_and_hide_no_slot() {
     let mut tally = run(simulator_seeds(5), EXTENDED_FAILING);
     tally += run(simulator_seeds(5), EXTENDED_CONTAINED);
@@ -112,8 +119,8 @@ fn each_flaw_is_found_by_its_checker() {
     // A rare flaw names a seed that shows it, so that the search is short.
     let flaws = [
         (Flaw::NoFence, PLANNED, 0, "out of order"),
-        (Flaw::LostRequestsAreRetried, FAILING, 58, "has run twice"),
-        (Flaw::LostRequestsAreRetried, FAILING, 135, "has seen a later write"),
+        (Flaw::LostRequestsAreRetried, FAILING, 80, "has run twice"),
+        (Flaw::LostRequestsAreRetried, FAILING, 183, "has seen a later write"),
         (Flaw::AllLinksAreRead, PLANNED, 0, "holds too much"),
         (Flaw::ScriptsAreIgnored, PLANNED, 0, "NOSCRIPT"),
         (Flaw::ClosingIsIgnored, FAILING, 0, "has ended silently"),
@@ -122,9 +129,9 @@ fn each_flaw_is_found_by_its_checker() {
         (Flaw::WatchIsIgnored, PLANNED, 10, "has missed a write"),
         (Flaw::WaitIsIgnored, PLANNED, 0, "lacks a write"),
         (Flaw::LinksKeepTheirUser, PLANNED, 0, "as another user"),
-        (Flaw::RevocationIsIgnored, CONTAINED, 136, "out of order"),
+        (Flaw::RevocationIsIgnored, CONTAINED, 152, "out of order"),
         (Flaw::BusIsIgnored, PLANNED_CONTAINED, 0, "unexpected error"),
-        (Flaw::SilenceIsIgnored, CONTAINED, 29, "have not finished"),
+        (Flaw::SilenceIsIgnored, CONTAINED, 52, "have not finished"),
         (Flaw::OutagesAreNotContained, CONTAINED, 0, "closed without a reason"),
         (Flaw::NoackIsResent, CONTAINED, 0, "repeated after LOADING"),
         (Flaw::RestorationsAreConfirmed, CONTAINED, 0, "was not requested"),
@@ -153,7 +160,7 @@ fn each_flaw_is_found_by_its_checker() {
         (Flaw::MovedSlotsAreSkipped, EXTENDED, 0, "FLUSHDB has covered"),
         (Flaw::MovedSlotsAreSkipped, EXTENDED, 0, "DBSIZE has counted"),
         (Flaw::ScopesAreIgnored, EXTENDED, 0, "KEYS has covered"),
-        (Flaw::TargetsAreSkipped, EXTENDED, 0, "FLUSHDB has covered"),
+        (Flaw::TargetsAreSkipped, EXTENDED, 123, "FLUSHDB has covered"),
     ];
     for (flaw, scenario, first_seed, expected) in flaws {
         let found = (first_seed..first_seed + 300).find(|&seed| {
