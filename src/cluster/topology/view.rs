@@ -212,6 +212,12 @@ impl ClusterView {
         self.migrating.get(&slot).copied().filter(|_| owner.is_some() && is_here)
     }
 
+    /// Whether a key-by-key migration divides the slot's keys between this shard and another.
+    #[must_use]
+    pub fn is_divided(&self, slot: Slot) -> bool {
+        self.migrating_to(slot).or(self.importing_from(slot)).is_some()
+    }
+
     /// The source of a slot that this node or its primary is IMPORTING.
     #[must_use]
     pub fn importing_from(&self, slot: Slot) -> Option<NodeIndex> {

@@ -31,8 +31,7 @@ pub(super) fn check_migrating(
 
 /// Checks that the client will not take the keys of database 0 for all keys of an open slot.
 pub(super) fn check_listing(cx: &mut Ctx<'_>, plan: Plan, slot: Slot) -> CmdResult<()> {
-    let is_open =
-        cx.view.is_some_and(|view| view.migrating_to(slot).or(view.importing_from(slot)).is_some());
+    let is_open = cx.view.is_some_and(|view| view.is_divided(slot));
     if !is_open {
         return Ok(());
     }

@@ -49,6 +49,9 @@ pub(super) const UNDECLARED_KEY: CmdError = CmdError::text(
     "CROSSSLOT Script attempted to access a key outside the slot of its declared keys. Declare a \
      key with the same {hash tag}, or use a cluster with cluster-single-shard yes",
 );
+const DIVIDED_SLOT: CmdError = CmdError::text(
+    "TRYAGAIN Script attempted to list the keys of a slot that is being migrated key by key",
+);
 /// Its code is not `ERR`, because phpredis turns such an error into `false`, which looks like a
 /// miss.
 const NO_DATABASE: CmdError = CmdError::text(
@@ -137,6 +140,13 @@ pub(super) fn check_script_call(
     }
     match sharding::broken_by_call(command, request, declared) {
         Some((reason, error)) => cx.refuse_if_sharded(reason, command, request, error),
+        None if sharding::lists_slot(command, request, declared) && is_divided(cx, declared) => {
+            Err(DIVIDED_SLOT)
+        }
         None => Ok(()),
     }
+}
+
+fn is_divided(cx: &Ctx<'_>, slot: Option<Slot>) -> bool {
+    cx.view.zip(slot).is_some_and(|(view, slot)| view.is_divided(slot))
 }

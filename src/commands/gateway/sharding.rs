@@ -69,17 +69,26 @@ pub(super) fn broken_by_call(
     request: RawRequest<'_>,
     declared: Option<Slot>,
 ) -> Option<(Reason, CmdError)> {
-    // The pattern can match only in the declared slot.
-    let lists_own_slot = command.spec.name == "keys"
-        && declared.is_some()
-        && request.get(1).and_then(Slot::of_pattern) == declared;
-    if !lists_own_slot && let Some(error) = needs_all_shards(command) {
+    if !lists_slot(command, request, declared)
+        && let Some(error) = needs_all_shards(command)
+    {
         return Some((Reason::AllShards, error));
     }
     // The router relies on this: it moves a script without keys, and WAIT ignores that script.
     let mut is_declared = declared.is_some() || !command.flags.contains(Flags::WRITE);
     each_routed_key(command, request, |key| is_declared &= Some(Slot::of(key)) == declared);
     (!is_declared).then_some((Reason::UndeclaredKey, super::UNDECLARED_KEY))
+}
+
+/// Whether the request is a KEYS whose pattern can match only in this slot.
+pub(super) fn lists_slot(
+    command: &Registered,
+    request: RawRequest<'_>,
+    slot: Option<Slot>,
+) -> bool {
+    command.spec.name == "keys"
+        && slot.is_some()
+        && request.get(1).and_then(Slot::of_pattern) == slot
 }
 
 fn missed_by(command: &Registered, request: RawRequest<'_>) -> Missed {
