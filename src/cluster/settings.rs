@@ -3,6 +3,7 @@
 use super::topology::Announcement;
 pub use super::topology::EndpointType;
 use crate::base::Millis;
+use crate::config::deployment::Deployment;
 
 /// The settings that the cluster state machine uses. Most mirror a directive of the same name.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,13 +49,10 @@ pub struct Settings {
     /// `None`, the wait is derived from `node_timeout`.
     pub empty_primary_wait: Option<Millis>,
 
-    /// `min-replicas-to-ack`: how many replicas must have a write before it is acknowledged.
-    pub replicas_to_ack: u32,
+    /// The acknowledgements in force, and the rules that differ between deployments.
+    pub deployment: Deployment,
     pub single_shard: bool,
     pub has_autopilot: bool,
-    /// `autopilot-give-up-lost`: another shard may have taken this shard's slots, without its keys.
-    /// The node then also applies the fence of the node majority.
-    pub gives_up_lost: bool,
 
     /// How long the peer of an atomic slot migration may be silent.
     pub job_timeout: Millis,
@@ -96,10 +94,9 @@ impl Default for Settings {
             manual_failover_timeout: Millis(5_000),
             repl_ping_replica_period: Millis::from_secs(10),
             empty_primary_wait: None,
-            replicas_to_ack: 0,
+            deployment: Deployment::PLAIN_CLUSTER,
             single_shard: false,
             has_autopilot: false,
-            gives_up_lost: false,
             job_timeout: Millis::from_secs(60),
             job_pause_max: Millis::from_secs(10),
             jobs_remembered: 1000,

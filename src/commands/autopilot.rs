@@ -181,7 +181,7 @@ fn is_sync_stalled(cx: &Ctx<'_>) -> bool {
         return false;
     };
     let silence = cx.monotonic_now().since(transfer.last_received);
-    cx.settings.gives_up_lost()
+    cx.settings.deployment().prefers_miss_to_wait()
         && transfer.is_diskless
         && silence.0 > cx.settings.cluster_node_timeout.0 / 2
 }
@@ -212,6 +212,7 @@ fn local_status(cx: &Ctx<'_>) -> Local {
     drop(role);
     let digest = |source: &[u8]| crc_fast::checksum(crc_fast::CrcAlgorithm::Crc64Redis, source);
     let policy = settings.maxmemory_policy;
+    let deployment = settings.deployment();
     Local {
         host: String::from_utf8_lossy(&cx.settings.autopilot_host).into_owned(),
         hosts: server.autopilot.hosts.lock().clone(),
@@ -219,10 +220,10 @@ fn local_status(cx: &Ctx<'_>) -> Local {
         shape: crate::state::autopilot::shape(settings),
         is_paused: settings.autopilot_paused,
         is_founding: server.autopilot.is_founding.load(Ordering::SeqCst),
-        gives_up_lost: settings.gives_up_lost(),
-        has_node_majority: settings.gives_up_lost(),
-        restarts_empty: settings.restarts_empty(),
-        replicas_to_ack: settings.min_replicas_to_ack,
+        gives_up_lost: deployment.gives_up_shards(),
+        has_node_majority: deployment.needs_node_majority(),
+        restarts_empty: deployment.restarts_empty(),
+        replicas_to_ack: deployment.acks,
         uptime: cx.monotonic_now().since(server.identity.started).0,
         write_problem: write_problem(cx.conditions).map(str::to_owned),
         verdict: server.autopilot.verdict(settings).unwrap_or_default(),

@@ -11,6 +11,7 @@
 
 pub mod arguments;
 mod declare;
+pub mod deployment;
 pub mod disk;
 pub mod docs;
 pub mod file;

@@ -5,7 +5,8 @@
 //! setting such as `cluster-single-shard` changes nothing else, and CONFIG REWRITE then writes the
 //! values that are no longer defaults.
 
-use super::kind::{ShutdownOn, Source, choices};
+use super::deployment::Deployment;
+use super::kind::{Choices, Source, choices};
 use super::{Setting, Settings};
 
 choices! {
@@ -58,21 +59,10 @@ impl Settings {
         defaults
     }
 
-    /// Whether the snapshot file is a leftover, which neither a start loads nor a full sync
-    /// replaces. Its values may have been changed or deleted since it was saved.
+    /// The profile's name for the server log, if the node has a profile.
     #[must_use]
-    pub fn ignores_snapshot(&self) -> bool {
-        let is_sharded_cache = self.profile != Profile::None && self.min_replicas_to_ack == 0;
-        (is_sharded_cache || self.restarts_empty()) && !self.has_persistence()
-    }
-
-    /// Whether several shards have the durability guarantee, or would after a single shard has
-    /// grown. A cache needs `min-replicas-to-ack` only for the failover of one shard, and gets it
-    /// as soon as it begins to shrink to one.
-    #[must_use]
-    pub fn is_durable_when_sharded(&self) -> bool {
-        let wants_one_shard = self.cluster_single_shard || self.autopilot_shards == 1;
-        self.min_replicas_to_ack > 0 && !(wants_one_shard && self.profile != Profile::None)
+    pub fn profile_name(&self) -> Option<&'static str> {
+        (self.profile != Profile::None).then(|| self.profile.keyword())
     }
 
     /// The defaults that differ from the declared ones, as names and values.
@@ -94,18 +84,12 @@ impl Settings {
         directives.push(("cluster-databases", databases.to_string()));
         let is_single_shard = self.cluster_single_shard && self.has_autopilot();
         if is_single_shard {
-            // A single shard can fail over only by its members' votes.
-            directives.push(("min-replicas-to-ack", "1".to_owned()));
+            directives.push(("min-replicas-to-ack", Deployment::acks_on_one_shard(0).to_string()));
         }
         let is_durable = self.min_replicas_to_ack > 0 && !is_single_shard;
         let gives_up = if self.has_persistence() || is_durable { "no" } else { "yes" };
         directives.push(("autopilot-give-up-lost", gives_up.to_owned()));
         directives
-    }
-
-    fn has_persistence(&self) -> bool {
-        let on_signals = self.shutdown_on_sigterm | self.shutdown_on_sigint;
-        self.writes_data_files() || on_signals.contains(ShutdownOn::SAVE)
     }
 
     fn set_defaults(&mut self, directives: Vec<Directive>, explicit: &[&'static Setting]) {

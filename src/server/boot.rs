@@ -48,8 +48,7 @@ use crate::base::{KeyHasher, ReplId, Rng};
 use crate::cluster::state::State;
 use crate::commands::table::RenameError;
 use crate::commands::{self, FAMILIES, Table};
-use crate::config::kind::Choices;
-use crate::config::{Profile, Settings};
+use crate::config::Settings;
 use crate::engine::{lease_time, unix_millis};
 use crate::keyspace::Keyspace;
 use crate::state::conditions::Condition;
@@ -228,8 +227,8 @@ fn prepare_process(
     if let Err(error) = huge_pages {
         tracing::warn!(%error, "disable-thp: could not turn off transparent huge pages");
     }
-    if settings.profile != Profile::None {
-        tracing::info!(profile = %settings.profile.keyword(), "using the defaults of a profile");
+    if let Some(profile) = settings.profile_name() {
+        tracing::info!(%profile, "using the defaults of a profile");
     }
     unsupported::log_ineffective(settings, None);
     Ok(shared)

@@ -121,6 +121,10 @@ const ENGINE: &[&str] = &[
     "replay",
 ];
 
+/// The fields of the settings from which a deployment follows, and the files that may read them.
+const DEPLOYMENT_INPUTS: &[&str] = &["profile", "autopilot_give_up_lost"];
+const DEPLOYMENT_FILES: &[&str] = &["src/config/deployment.rs", "src/config/profile.rs"];
+
 const COLUMNS_MAX: usize = 100;
 
 /// One breach: the rule, where, and what was found.
@@ -301,6 +305,25 @@ fn check_sockets(source: &Source) -> Vec<Breach> {
     breaches
 }
 
+/// Finds code that infers the deployment from its inputs, instead of asking for a rule.
+fn check_deployment(source: &Source) -> Vec<Breach> {
+    if !source.path.starts_with("src/") || source.is_under(DEPLOYMENT_FILES) {
+        return Vec::new();
+    }
+    let mut breaches = Vec::new();
+    for (number, line) in source.product_lines() {
+        // Scripts have a field `profile` too.
+        let owner = if source.is_under(&["src/commands/scripting"]) { "settings." } else { "." };
+        let is_read = |at: usize| line[..at].ends_with(owner);
+        let inputs = words(line).filter(|(at, it)| DEPLOYMENT_INPUTS.contains(it) && is_read(*at));
+        for (_, input) in inputs {
+            let what = format!("{input} outside config: ask settings.deployment() for a rule");
+            breaches.push(source.breach("deployment", number, what));
+        }
+    }
+    breaches
+}
+
 /// Finds markers of unfinished work, machine-specific paths, and marketing words.
 fn check_words(path: &str, text: &str) -> Vec<Breach> {
     let forbidden = [
@@ -338,6 +361,7 @@ fn check(source: &Source) -> Vec<Breach> {
     breaches.extend(check_engine(source).into_iter().chain(structure::check(source)));
     breaches.extend(check_columns(source).into_iter().chain(check_calls(source)));
     breaches.extend(check_sockets(source).into_iter().chain(threads::check(source)));
+    breaches.extend(check_deployment(source));
     breaches
 }
 

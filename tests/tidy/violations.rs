@@ -63,6 +63,17 @@ fn sockets_outside_the_transport_are_found() {
 }
 
 #[test]
+fn reading_the_inputs_of_the_deployment_elsewhere_is_found() {
+    let broken = |text| rules_broken("src/server/boot.rs", text);
+    assert_eq!(broken("if settings.profile != Profile::None {}"), ["deployment"]);
+    assert_eq!(broken("let gives_up = cx.settings.autopilot_give_up_lost;"), ["deployment"]);
+    let in_script = |text| rules_broken("src/commands/scripting/eval.rs", text);
+    assert_eq!(in_script("known.profile.is_quick()"), [""; 0]);
+    assert_eq!(in_script("cx.settings.profile"), ["deployment"]);
+    assert_eq!(rules_broken("src/config/deployment.rs", "self.autopilot_give_up_lost"), [""; 0]);
+}
+
+#[test]
 fn forbidden_text_is_found() {
     let marks = |text| check_words("docs/a.md", text).len();
     assert_eq!(marks(concat!("// FIX", "ME: later")), 1);

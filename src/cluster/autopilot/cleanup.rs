@@ -21,8 +21,8 @@ pub(super) fn forget_lost_node(inventory: &Inventory<'_>) -> Option<Plan> {
 /// against the majority of the nodes. Every primary must answer, because one behind a partition
 /// would still count them.
 pub(super) fn gives_up_surplus(me: &Status, members: &[Member<'_>]) -> bool {
-    let is_cache = me.local.gives_up_lost || me.local.restarts_empty;
-    is_cache && members.iter().all(|member| member.is_live() || !member.entry.has_slots())
+    me.local.deployment().forgets_dead_surplus()
+        && members.iter().all(|member| member.is_live() || !member.entry.has_slots())
 }
 
 /// The member list of a shard without a live node is unknown, and may name any lost node.

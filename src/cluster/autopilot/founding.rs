@@ -53,7 +53,10 @@ pub(super) fn forget_founder(inventory: &Inventory<'_>, node_timeout: Millis) ->
     let founder = shard.primary;
     let is_replaced =
         founder.is_displaced && founder.dead_for?.0 / ELECTION_TIMEOUTS >= node_timeout.0;
-    if me.local.gives_up_lost || !is_replaced || !has_never_served(inventory, shard) {
+    if me.local.deployment().gives_up_shards()
+        || !is_replaced
+        || !has_never_served(inventory, shard)
+    {
         return None;
     }
     let id = founder.entry.id;

@@ -50,7 +50,7 @@ pub(super) fn plan(inventory: &Inventory<'_>, side: Side) -> Option<Plan> {
 }
 
 fn allows_giving_up(node: &Status) -> bool {
-    node.local.gives_up_lost && !node.local.is_paused
+    node.local.deployment().gives_up_shards() && !node.local.is_paused
 }
 
 /// Whether each node is either live or failing, and no slots are moving.

@@ -97,7 +97,7 @@ impl Poll {
     pub fn suffices_for(&self, me: NodeId) -> bool {
         self.get(me).is_some_and(|me| {
             me.is_in_shard_with_slots()
-                && !me.local.restarts_empty
+                && !me.local.deployment().restarts_empty()
                 && !me.local.is_stalling
                 && me.others.iter().all(|entry| entry.is_connected && !entry.is_failing)
                 && self.coordinator_of(me).is_some_and(|it| it.me.id != me.me.id)

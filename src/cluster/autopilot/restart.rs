@@ -64,7 +64,7 @@ impl<'a> LostQuorum<'a> {
         let agrees = |Voter { node, .. }: &Voter<'_>| {
             let members = self.voters.len() + self.absent.len();
             let quorum = ShardQuorum { members, acks: node.local.replicas_to_ack as usize };
-            node.local.restarts_empty && quorum.may_restart_empty(self.voters.len())
+            node.local.deployment().restarts_empty() && quorum.may_restart_empty(self.voters.len())
         };
         // The rules of `founding` restart a shard that has only its first slot.
         let is_formed = poll.all().any(|node| node.owned_slot_count() > 1);

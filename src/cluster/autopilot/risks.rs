@@ -13,7 +13,7 @@ pub(super) fn of(inventory: &Inventory<'_>) -> Vec<Risk> {
     if inventory.is_forming() {
         return Vec::new();
     }
-    let is_cache = matches!(rule(inventory), Rule::Cache { .. } | Rule::SingleShardCache { .. });
+    let is_cache = inventory.me.local.deployment().gives_up_data;
     let outage = |domains: Vec<Domain<'_>>, is_after_shrinking| {
         let domains: Vec<_> = domains.iter().map(ToString::to_string).collect();
         (!domains.is_empty()).then_some(Risk::Outage { domains, is_cache, is_after_shrinking })
@@ -37,13 +37,12 @@ fn shard_in_one_domain(inventory: &Inventory<'_>) -> Option<Risk> {
 /// operator acts. In other clusters, each failover changes them, and the spreading of the primaries
 /// is the remedy.
 pub(super) fn critical_domains<'a>(inventory: &Inventory<'a>) -> Vec<Domain<'a>> {
-    let rule = rule(inventory);
-    if rule == Rule::Primaries {
+    if Rule::of(inventory.me.local.deployment()) == Rule::Primaries {
         return Vec::new();
     }
     let others = inventory.shards().filter(|shard| !shard.has_slots());
     critical_in(&Cluster {
-        rule,
+        rule: rule(inventory),
         shards: inventory.owners().map(|shard| model(shard, shard.members.iter())).collect(),
         spares: others.flat_map(|shard| &shard.members).map(node).collect(),
     })
@@ -73,12 +72,10 @@ fn critical_in<'a>(cluster: &Cluster<Place<'a>>) -> Vec<Domain<'a>> {
 }
 
 fn rule(inventory: &Inventory<'_>) -> Rule {
-    let local = &inventory.me.local;
-    match local.replicas_to_ack as usize {
-        acks if local.restarts_empty => Rule::SingleShardCache { acks },
-        _ if local.gives_up_lost => Rule::Cache { has_fence: inventory.has_node_majority() },
-        0 => Rule::Primaries,
-        acks => Rule::Durable { acks },
+    match Rule::of(inventory.me.local.deployment()) {
+        // Most nodes can take over only if all of them need the node majority.
+        Rule::Cache if !inventory.has_node_majority() => Rule::Primaries,
+        rule => rule,
     }
 }
 

@@ -18,6 +18,7 @@ use crate::cluster::migration::Stage;
 use crate::cluster::succession::Floor;
 use crate::cluster::topology::Node;
 use crate::cluster::topology::nodes_conf::ranges;
+use crate::config::deployment::Deployment;
 use crate::shard::{self, Term};
 
 /// The desired shape: `autopilot-shards` and `autopilot-replicas`.
@@ -151,7 +152,7 @@ pub struct Local {
     /// That setting is in force on a single shard, so the node takes the steps `DiscardData` and
     /// `RestartEmpty`.
     pub restarts_empty: bool,
-    /// The node applies the fence. A node of 0.6.0 can give up lost shards without it.
+    /// The node applies the fence.
     pub has_node_majority: bool,
     /// `min-replicas-to-ack`.
     pub replicas_to_ack: u32,
@@ -193,6 +194,14 @@ pub struct Local {
     pub functions: u64,
     /// The version of the shared configuration.
     pub shared_version: crate::config::shared::Version,
+}
+
+impl Local {
+    /// The deployment that the node has reported. Its fields are those that release 0.7.0 reads.
+    #[must_use]
+    pub fn deployment(&self) -> Deployment {
+        Deployment::of_cluster(self.replicas_to_ack, self.gives_up_lost || self.restarts_empty)
+    }
 }
 
 /// A database whose keys eviction cannot free, so that a migration must fit its limit.

@@ -71,8 +71,12 @@ impl Step {
     #[must_use]
     pub fn is_allowed_by(&self, node: &Local) -> bool {
         match self {
-            Step::TakeOver | Step::DropKeys | Step::GiveUp { .. } => node.gives_up_lost,
-            Step::DiscardData { .. } | Step::RestartEmpty { .. } => node.restarts_empty,
+            Step::TakeOver | Step::DropKeys | Step::GiveUp { .. } => {
+                node.deployment().gives_up_shards()
+            }
+            Step::DiscardData { .. } | Step::RestartEmpty { .. } => {
+                node.deployment().restarts_empty()
+            }
             _ => true,
         }
     }

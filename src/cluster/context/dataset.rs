@@ -130,7 +130,7 @@ impl Context {
         if factor == 0 || !self.table.me().is_replica() {
             return Millis::ZERO;
         }
-        let age = match self.settings.gives_up_lost {
+        let age = match self.settings.deployment.enforces_floor() {
             true => self.dataset.stalled_for(self.now).min(self.floor_age()),
             false => self.dataset.age,
         };

@@ -63,7 +63,11 @@ impl BrokenLink {
 
 /// An outage that this replica's promotion could end, and the primary at the link's other end.
 fn find_outage(cx: &Context, primary: &Node) -> Option<(Outage, NodeId)> {
-    if !cx.settings.gives_up_lost || !cx.is_ok() || !primary.is_voter() || !answers(cx, primary) {
+    if !cx.settings.deployment.replaces_cut_off_primary()
+        || !cx.is_ok()
+        || !primary.is_voter()
+        || !answers(cx, primary)
+    {
         return None;
     }
     let is_reported_by = |node: &Node, reporter: &Node| {

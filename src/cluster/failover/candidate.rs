@@ -311,7 +311,7 @@ pub fn check_own_data(cx: &Context) -> Result<(), Objection> {
     let primary = cx.table.primary_of(cx.table.me());
     let floor = floors::in_force(cx, primary);
     // Except in a cache, any data is better than less of it, however old it is.
-    let has_more = !cx.settings.gives_up_lost
+    let has_more = !cx.settings.deployment.enforces_floor()
         && failure::has_announced_own_failure(cx, primary)
         && (floor.is_some() || cx.dataset.had_keys || cx.dataset.has_synced());
     let is_too_old = cx.data_too_old_for() > Millis::ZERO && !has_more;

@@ -111,8 +111,9 @@ impl FloorClock {
 
 /// Until a restarted primary serves, the floor from before its restart stays in force.
 fn history_of_cache_primary(cx: &Context) -> Option<History> {
-    let has_floor =
-        cx.settings.gives_up_lost && cx.table.me().is_voter() && !cx.dataset.is_from_start;
+    let has_floor = cx.settings.deployment.enforces_floor()
+        && cx.table.me().is_voter()
+        && !cx.dataset.is_from_start;
     cx.dataset.stream.history.filter(|_| has_floor)
 }
 
@@ -120,7 +121,11 @@ fn history_of_cache_primary(cx: &Context) -> Option<History> {
 /// floor of its previous process, which the other nodes relay before they grant a lease.
 pub fn discard_outdated_file(cx: &mut Context) {
     let (me, dataset) = (cx.table.me(), &cx.dataset);
-    if !cx.settings.gives_up_lost || !me.is_voter() || !dataset.is_from_start || !dataset.had_keys {
+    if !cx.settings.deployment.drops_outdated_keys()
+        || !me.is_voter()
+        || !dataset.is_from_start
+        || !dataset.had_keys
+    {
         return;
     }
     let file = dataset.stream.history.and_then(|history| history.fork);

@@ -206,7 +206,7 @@ pub fn observe(cx: &Context) -> Observation {
         shard.filter(|it| it.gossip.outbound.is_some() && !it.has(NodeFlags::FAILING)).count();
     Observation {
         has_copy: me.is_replica() && me.gossip.replication_offset > 0 && primary.slot_count > 0,
-        completes_shard: reached <= cx.settings.replicas_to_ack as usize,
+        completes_shard: reached <= cx.settings.deployment.acks as usize,
         successors: able.map(|node| node.id).collect(),
         unwilling: flagged(NodeFlags::NOFAILOVER).map(|node| node.id).collect(),
         primaries: primaries.map(|node| node.id).collect(),

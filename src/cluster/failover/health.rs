@@ -92,7 +92,7 @@ impl Health {
 
     /// A cache that has just started has no old values to serve, so its lease suffices.
     fn is_rejoining(&self, cx: &Context) -> bool {
-        (self.has_served || !cx.settings.gives_up_lost)
+        (self.has_served || !cx.settings.deployment.prefers_miss_to_wait())
             && self.minority_at.is_some_and(|at| cx.now.since(at) < cx.settings.rejoin_delay())
     }
 }

@@ -156,7 +156,9 @@ impl Lease {
     /// Starts the lease after this node has announced its takeover. The votes, if there were any,
     /// may already be too old to count as lease grants.
     pub fn start(&mut self, cx: &mut Context, bus: &mut Bus) {
-        if cx.settings.gives_up_lost && !self.unconfirmed.is_some_and(|it| it.is_elected) {
+        if cx.settings.deployment.gives_up_shards()
+            && !self.unconfirmed.is_some_and(|it| it.is_elected)
+        {
             // Without an election, only new grants show that a majority knows the claim.
             *self = Lease { unconfirmed: self.unconfirmed, ..Lease::endless() };
             lease_grant::forget_received_grants(cx);
@@ -231,7 +233,7 @@ impl Lease {
         if !cx.is_unconfirmed() && overdue == Millis::ZERO {
             return;
         }
-        if cx.settings.gives_up_lost {
+        if cx.settings.deployment.needs_node_majority() {
             let are_late = cx.is_unconfirmed() || overdue > CRON_PERIOD;
             ping_for_quorum(cx, bus, quorum, are_late);
         } else {
@@ -285,7 +287,8 @@ impl Lease {
         }
         let since = fresh_since(cx, *expired);
         let me = cx.my_id();
-        let counts = |node: &Node| cx.settings.gives_up_lost && !node.is_handshake();
+        let counts =
+            |node: &Node| cx.settings.deployment.needs_node_majority() && !node.is_handshake();
         let knows = |node: &&Node| {
             !node.is_me() && (node.is_voter() || node.primary == Some(me) || counts(node))
         };
@@ -326,7 +329,7 @@ fn other_voters(cx: &Context) -> impl Iterator<Item = &Node> {
 /// The time from which grants can renew an expired lease. With the fence, the outage may last while
 /// the same nodes keep answering, and their old grants would give a lease that has already ended.
 fn fresh_since(cx: &Context, expired: LeaseExpired) -> Millis {
-    match cx.settings.gives_up_lost {
+    match cx.settings.deployment.needs_node_majority() {
         true => expired.since.max(cx.now.since(cx.settings.half_timeout())),
         false => expired.since,
     }
@@ -343,7 +346,7 @@ fn may_renew_expired(
     }
     let has_answered = |node: &Node| node.gossip.lease_granted_at >= expired.since;
     // Slots are given up without an election, so a majority that returns together may not know.
-    let is_informed = match cx.settings.gives_up_lost && was_granted {
+    let is_informed = match cx.settings.deployment.gives_up_shards() && was_granted {
         true => other_voters(cx).all(has_answered),
         false => {
             cx.current_epoch() == expired.epoch

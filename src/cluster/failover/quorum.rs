@@ -25,7 +25,7 @@ fn all(cx: &Context, counts_nodes: bool) -> Count {
 
 /// The quorum with which a node serves.
 pub(super) fn to_serve(cx: &Context) -> Quorum {
-    let has_fence = cx.settings.gives_up_lost;
+    let has_fence = cx.settings.deployment.needs_node_majority();
     Quorum::to_serve(all(cx, has_fence), has_fence)
 }
 
@@ -55,7 +55,7 @@ pub(super) fn granted_at(cx: &Context, quorum: Quorum) -> Millis {
 /// could elect another without it. The other shards are assumed to have the same setting.
 pub(super) fn may_be_replaced(cx: &Context, is_away: impl Fn(&Node) -> bool) -> bool {
     let me = cx.table.me();
-    let has_guarantee = me.is_voter() && cx.settings.replicas_to_ack > 0 && !cx.is_guarantee_off();
+    let has_guarantee = me.is_voter() && cx.settings.deployment.acks > 0 && !cx.is_guarantee_off();
     let Some(report) = cx.member().report.as_ref().filter(|_| has_guarantee) else { return false };
     // A member that an operator has forgotten is on no side.
     let node = |id: NodeId| survival::Node::new((), !cx.table.get(id).is_some_and(&is_away));
@@ -68,6 +68,7 @@ pub(super) fn may_be_replaced(cx: &Context, is_away: impl Fn(&Node) -> bool) -> 
         let replicas = cx.table.replicas_of(primary.id).map(|it| node(it.id));
         Shard { primary: node(primary.id), replicas: replicas.collect() }
     });
+    // The member list may still require fewer or more acknowledgements than the setting.
     let rule = Rule::Durable { acks: report.needed };
     let shards = [own].into_iter().chain(others).collect();
     Cluster { rule, shards, spares: Vec::new() }.may_be_replaced(0)
@@ -76,7 +77,8 @@ pub(super) fn may_be_replaced(cx: &Context, is_away: impl Fn(&Node) -> bool) -> 
 /// Whether this node applies the fence, and no primary is known to lack it. Only then can most
 /// nodes stand in for most primaries.
 pub(super) fn are_primaries_fenced(cx: &Context) -> bool {
-    cx.settings.gives_up_lost && !cx.table.iter().any(|it| it.is_voter() && lacks_fence(it))
+    cx.settings.deployment.needs_node_majority()
+        && !cx.table.iter().any(|it| it.is_voter() && lacks_fence(it))
 }
 
 /// Whether a peer is known to lack the fence.

@@ -84,7 +84,7 @@ impl TakeoverWait {
         let is_loading = matches!(self, TakeoverWait::Loading { .. });
         let may_wait = self.is_waiting(cx) && (self.is_silent() || (is_loading && is_patient(cx)));
         let file = cx.dataset.stream.history.and_then(|history| history.fork);
-        if may_wait && (slots.is_empty() || cx.settings.gives_up_lost) {
+        if may_wait && (slots.is_empty() || cx.settings.deployment.prefers_miss_to_wait()) {
             let wait_ms = takeover_timeout(cx).0;
             warn!(wait_ms, "primary restarted without data: waiting for a replica to take over");
             *self = TakeoverWait::Requested { since: cx.now, announced: None };
@@ -231,7 +231,7 @@ fn awaited_replicas(
 /// Whether only this wait protects the replicas' data. A cache prefers a miss to an outage, and
 /// with the guarantee the shard votes decide.
 fn is_patient(cx: &Context) -> bool {
-    !cx.settings.gives_up_lost && !has_guarantee(cx)
+    !cx.settings.deployment.prefers_miss_to_wait() && !has_guarantee(cx)
 }
 
 /// Whether enough primaries answer to elect a replica. Otherwise this node could not serve either.
@@ -259,7 +259,7 @@ fn may_skip_takeover(cx: &Context) -> bool {
 }
 
 fn has_guarantee(cx: &Context) -> bool {
-    cx.settings.replicas_to_ack > 0 || cx.shard_hard_state().requires_quorum
+    cx.settings.deployment.acks > 0 || cx.shard_hard_state().requires_quorum
 }
 
 /// Whether both nodes report no keys, and the replica would lose no functions in a sync.
@@ -282,7 +282,7 @@ pub(super) fn is_shard_empty(cx: &Context, primary: &Node) -> bool {
 
 /// Whether a cache's replica has reported that it has no data. It has no files to load any from.
 fn is_empty_cache(cx: &Context, replica: &Node) -> bool {
-    cx.settings.gives_up_lost
+    cx.settings.deployment.prefers_miss_to_wait()
         && replica.gossip.has_sent_heartbeat
         && replica.gossip.replication_offset == 0
 }

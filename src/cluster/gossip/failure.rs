@@ -75,7 +75,7 @@ impl Bus {
 /// Whether `id` is this replica's primary and does not serve, because most voters cannot reach it.
 /// Only a node of a sharded cache acts on that.
 fn is_cut_off_primary(cx: &mut Context, id: NodeId) -> bool {
-    cx.settings.gives_up_lost
+    cx.settings.deployment.replaces_cut_off_primary()
         && cx.table.me().primary == Some(id)
         && cx.table.get(id).is_some_and(|node| !is_healthy(cx, node))
         && live_reports(cx, id) >= cx.table.majority()
@@ -230,5 +230,5 @@ fn may_have_successor(cx: &Context, primary: &Node) -> bool {
     let has_data = |node: &Node| {
         node.gossip.replication_offset > 0 && (node.is_me() || node.gossip.outbound.is_some())
     };
-    !cx.settings.gives_up_lost || cx.table.replicas_of(primary.id).any(has_data)
+    !cx.settings.deployment.prefers_miss_to_wait() || cx.table.replicas_of(primary.id).any(has_data)
 }

@@ -22,7 +22,7 @@ pub(super) fn add_extensions(cx: &Context, peer: Option<NodeId>, extensions: &mu
     }
     let theirs = cx.table.primary_of(peer);
     let may_miss_it = peer.is_replica() || peer.gossip.healthy_at.is_none();
-    let is_relayed = cx.settings.gives_up_lost && may_miss_it && !theirs.is_me();
+    let is_relayed = cx.settings.deployment.enforces_floor() && may_miss_it && !theirs.is_me();
     for primary in [me].into_iter().chain(is_relayed.then_some(theirs)) {
         if let Some(known) = primary.gossip.floor.as_ref().filter(|_| primary.is_voter()) {
             let (age, floor) = (cx.now.since(known.at), known.floor.clone());
@@ -53,7 +53,7 @@ pub fn read_extensions(cx: &mut Context, incoming: Incoming<'_>, is_answer: bool
     let Some(node) = cx.table.gossip_mut(header.sender, KEY) else { return };
     node.replid = replid.unwrap_or(node.replid);
     // A cache's floor outlasts its primary's restart.
-    let is_current = header.cluster_ok || !cx.settings.gives_up_lost;
+    let is_current = header.cluster_ok || !cx.settings.deployment.enforces_floor();
     if is_current && header.primary.is_none() && !has_floor {
         node.floor = None;
     }
@@ -91,7 +91,9 @@ pub fn set_own_replid(cx: &mut Context, replid: ReportedReplid) -> bool {
 
 /// Gives a cache's new primary the floor of the one that it replaces, until it announces its own.
 pub fn inherit(cx: &mut Context, primary: NodeId, replaced: Option<NodeId>) {
-    let replaced = replaced.filter(|_| cx.settings.gives_up_lost).and_then(|id| cx.table.get(id));
+    let replaced = replaced
+        .filter(|_| cx.settings.deployment.enforces_floor())
+        .and_then(|id| cx.table.get(id));
     let floor = replaced.and_then(|node| node.gossip.floor.clone());
     if let Some(node) = cx.table.gossip_mut(primary, KEY) {
         node.floor = floor;
@@ -101,7 +103,7 @@ pub fn inherit(cx: &mut Context, primary: NodeId, replaced: Option<NodeId>) {
 /// The floor that a primary's successor must reach. Outside a cache, old data is better than none,
 /// so a floor counts only while its restarted primary asks to be replaced.
 pub fn in_force<'a>(cx: &Context, primary: &'a Node) -> Option<&'a Floor> {
-    let counts = cx.settings.gives_up_lost
+    let counts = cx.settings.deployment.enforces_floor()
         || primary.is_me()
         || failure::has_announced_own_failure(cx, primary);
     primary.gossip.floor.as_ref().filter(|_| counts && primary.is_voter()).map(|known| &known.floor)

@@ -32,7 +32,7 @@ pub(super) fn grants_lease_to(cx: &Context, node: &Node) -> bool {
 /// owner counts: it may have taken the slots without knowing the sender's epoch.
 pub(super) fn denial_for_unknown_node(cx: &Context, header: &Header) -> Option<GossipEntry> {
     let is_successor = |node: &Node| {
-        (node.config_epoch > header.config_epoch || cx.settings.gives_up_lost)
+        (node.config_epoch > header.config_epoch || cx.settings.deployment.gives_up_shards())
             && !node.slots.intersection(&header.slots).is_empty()
     };
     let is_unknown_primary = header.primary.is_none() && cx.table.get(header.sender).is_none();

@@ -273,7 +273,7 @@ pub fn apply_header(cx: &mut Context, sender: NodeId, header: &Header) {
     {
         failure::clear_failure(cx, sender);
     }
-    if is_fence_new && cx.settings.gives_up_lost {
+    if is_fence_new && cx.settings.deployment.needs_node_majority() {
         cx.save_without_view();
     }
 }

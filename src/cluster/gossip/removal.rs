@@ -17,7 +17,7 @@ impl Bus {
     pub fn forget_node(&mut self, cx: &mut Context, id: NodeId) {
         let was_counted = cx.table.joined(id).is_some();
         self.remove_node(cx, id);
-        if !was_counted || !cx.settings.gives_up_lost {
+        if !was_counted || !cx.settings.deployment.needs_node_majority() {
             return;
         }
         let ignored = NodeFlags::MYSELF | NodeFlags::HANDSHAKE | NodeFlags::FAILING;

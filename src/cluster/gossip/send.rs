@@ -275,10 +275,10 @@ pub fn header(cx: &Context) -> Header {
     let claim = cx.announced_claim();
     let (port, other_port) = me.gossip.address.wire_ports(false);
     let mut message_flags = me.gossip.contents.to_flags();
-    let has_guarantee = cx.settings.replicas_to_ack > 0 || cx.shard_hard_state().requires_quorum;
+    let has_guarantee = cx.settings.deployment.acks > 0 || cx.shard_hard_state().requires_quorum;
     message_flags.set(MessageFlags::SHARD_MESSAGES, has_guarantee);
     message_flags.set(MessageFlags::SLOT_LOG, cx.keeps_slots_in_log());
-    message_flags.set(MessageFlags::NODE_MAJORITY, cx.settings.gives_up_lost);
+    message_flags.set(MessageFlags::NODE_MAJORITY, cx.settings.deployment.needs_node_majority());
     message_flags.set(MessageFlags::PAUSED, cx.is_paused());
     Header {
         port,

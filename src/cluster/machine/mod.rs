@@ -201,7 +201,8 @@ impl Machine {
         if settings.kept_bus_port() != self.cx.settings.kept_bus_port() {
             self.cx.save_durably();
         }
-        let changes_fence = settings.gives_up_lost != self.cx.settings.gives_up_lost;
+        let changes_fence = settings.deployment.needs_node_majority()
+            != self.cx.settings.deployment.needs_node_majority();
         self.cx.settings = settings;
         if changes_fence {
             self.bus.send_pongs(&mut self.cx, |_| true);
@@ -261,7 +262,8 @@ impl Machine {
         }
         if announce == Announce::Takeover {
             self.lease.start(&mut self.cx, &mut self.bus);
-        } else if self.cx.settings.gives_up_lost && self.lease.until() == Millis::MAX {
+        } else if self.cx.settings.deployment.gives_up_shards() && self.lease.until() == Millis::MAX
+        {
             // A node with its first slots must not keep the endless lease of a node without any
             // until the next cron, because its host may be paused before then.
             self.lease.renew(&mut self.cx, &mut self.bus);
@@ -281,12 +283,13 @@ impl Machine {
         self.cx.dataset.is_behind = primary.is_some_and(|it| it.gossip.replication_offset > offset);
         // In a cache, 0 tells a restarted primary that this replica is empty. But a full sync from
         // an idle primary can end at that offset.
-        let offset = offset.max((self.cx.settings.gives_up_lost && self.has_synced()).into());
+        let offset = offset
+            .max((self.cx.settings.deployment.prefers_miss_to_wait() && self.has_synced()).into());
         self.cx.dataset.is_foreign &= self.cx.table.me().is_replica() && !self.cx.is_linked();
         let offset = if self.cx.dataset.is_foreign { 0 } else { offset };
         send::set_own_offset(&mut self.cx, offset);
         // A cache's voters compare a candidate's replication ID with the floor.
-        let is_replid_new = self.record_replid() && self.cx.settings.gives_up_lost;
+        let is_replid_new = self.record_replid() && self.cx.settings.deployment.enforces_floor();
         if (is_replid_new || (offset == 0 && before > 0)) && self.cx.table.me().is_replica() {
             self.bus.send_pongs(&mut self.cx, |_| true);
         }
@@ -296,8 +299,7 @@ impl Machine {
     fn record_replid(&mut self) -> bool {
         let Machine { cx, wait, .. } = self;
         let history = cx.dataset.stream.history;
-        // Only a primary without the guarantee and outside a cache compares its file with replicas.
-        let is_lineage_used = !cx.settings.gives_up_lost && cx.settings.replicas_to_ack == 0;
+        let is_lineage_used = cx.settings.deployment.compares_file_with_replicas();
         if let Some(history) = history.filter(|_| is_lineage_used && wait.is_done())
             && cx.dataset.lineage.record(history.replid, history.fork.map(|it| it.replid))
         {

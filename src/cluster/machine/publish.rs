@@ -136,7 +136,7 @@ impl Machine {
         nodes_conf::add_moves(&mut text, &self.cx.table.open().arriving, &self.jobs.grants());
         nodes_conf::add_bus_port(&mut text, self.cx.settings.kept_bus_port());
         nodes_conf::add_lineage(&mut text, &self.cx.dataset.lineage);
-        if self.cx.settings.gives_up_lost {
+        if self.cx.settings.deployment.needs_node_majority() {
             nodes_conf::add_fences(&mut text, &self.cx.table);
         }
         text
@@ -184,7 +184,7 @@ impl Machine {
     #[must_use]
     pub fn is_out_of_sync(&self) -> bool {
         // Until a restarted primary serves, its floor is that of its previous process.
-        let has_present_floor = self.cx.settings.gives_up_lost
+        let has_present_floor = self.cx.settings.deployment.enforces_floor()
             && self.cx.table.primary_of(self.cx.table.me()).gossip.healthy_at.is_some();
         self.cx.is_primary_silent() || (has_present_floor && self.is_below_floor())
     }

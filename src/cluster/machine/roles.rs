@@ -56,7 +56,7 @@ impl Machine {
         let me = self.cx.table.me();
         if me.primary == Some(primary) || table.shares_shard(me.id, primary) {
             OldData::SameShard
-        } else if self.cx.settings.gives_up_lost {
+        } else if self.cx.settings.deployment.drops_outdated_keys() {
             OldData::Obsolete
         } else {
             OldData::OtherShard
@@ -66,7 +66,7 @@ impl Machine {
     /// Deletes the keys of a cache's replica, if they do not reach the floor or its stream has made
     /// no progress for a node timeout. So a late request does not delete the keys of a newer sync.
     pub(super) fn drop_outdated_keys(&mut self) {
-        let is_outdated = self.cx.settings.gives_up_lost
+        let is_outdated = self.cx.settings.deployment.drops_outdated_keys()
             && (self.is_below_floor() || self.cx.is_stream_stalled());
         if let Some(primary) = self.cx.table.me().primary.filter(|_| is_outdated) {
             self.cx.replicate_from(primary, OldData::Obsolete);
@@ -129,7 +129,7 @@ impl Machine {
 
     fn leave_any_group(&mut self) {
         let has_state = *self.cx.shard_hard_state() != HardState::default();
-        if has_state || self.cx.settings.replicas_to_ack > 0 {
+        if has_state || self.cx.settings.deployment.acks > 0 {
             self.leave_group();
         }
     }

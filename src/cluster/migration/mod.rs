@@ -116,7 +116,7 @@ fn delays_giving_up(parts: &mut Parts<'_>, id: JobId) -> bool {
     let is_stuck = |job: &mut Job| {
         !job.stage.is_granted() && [job.source, job.target].into_iter().any(has_failed)
     };
-    cx.settings.gives_up_lost && jobs.get_mut(id).is_some_and(is_stuck)
+    cx.settings.deployment.gives_up_shards() && jobs.get_mut(id).is_some_and(is_stuck)
 }
 
 /// Runs a migration subcommand.

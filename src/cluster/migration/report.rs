@@ -50,6 +50,6 @@ fn describe(job: &Job, now: Millis, wants_guarantee: bool) -> Value {
 }
 
 pub(super) fn report_jobs(cx: &Context, jobs: &Jobs) -> Value {
-    let is_wanted = cx.settings.replicas_to_ack > 0;
+    let is_wanted = cx.settings.deployment.acks > 0;
     Value::Array(jobs.iter().map(|job| describe(job, cx.now, is_wanted)).collect())
 }

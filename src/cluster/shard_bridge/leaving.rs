@@ -93,7 +93,7 @@ impl Bridge {
             && !cx.member().report.as_ref().is_some_and(can_shrink);
         // A replica that has just arrived is not a member yet, but is about to become one.
         let remaining = cx.table.replicas_of(cx.table.served_by()).count();
-        let is_spare = remaining > 2 * cx.settings.replicas_to_ack as usize;
+        let is_spare = remaining > 2 * cx.settings.deployment.acks as usize;
         self.pending_move.is_none() && !is_needed && is_spare
     }
 
@@ -113,7 +113,7 @@ impl Bridge {
         let is_drained = hard_state.group.active().is_some()
             && cx.slot_state().is_none_or(|state| state.is_drained());
         let may_leave = !self.awaits_log(cx) && (is_drained || !hard_state.requires_quorum);
-        has_moved && primary.is_voter() && may_leave && cx.settings.replicas_to_ack > 0
+        has_moved && primary.is_voter() && may_leave && cx.settings.deployment.acks > 0
     }
 
     /// Copies a primary's shard ID to its replicas, in case this node learned of them first.

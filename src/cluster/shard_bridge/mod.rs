@@ -72,7 +72,7 @@ impl Bridge {
     /// replica that wants the guarantee cannot be promoted.
     pub fn tick_member_now(&self, cx: &mut Context, log: &ByLog) {
         await_member_tick(cx);
-        let wanted = cx.settings.replicas_to_ack as usize;
+        let wanted = cx.settings.deployment.acks as usize;
         if let Some(tick) = self.member_tick(cx, log, wanted, true) {
             cx.send_to_member(tick);
         }
@@ -236,7 +236,7 @@ fn is_barred(cx: &Context, node: &Node) -> bool {
 }
 
 fn is_replica_with_setting(cx: &Context) -> bool {
-    cx.settings.replicas_to_ack > 0 && cx.table.me().is_replica()
+    cx.settings.deployment.acks > 0 && cx.table.me().is_replica()
 }
 
 /// Whether this replica has the shard votes it needs, if any. If not, the member campaigns.

@@ -7,7 +7,7 @@ type Place = (usize, usize);
 
 /// The deployments: each column's title, rule, number of shards and nodes per shard.
 const COLUMNS: [(&str, Rule, usize, usize); 5] = [
-    ("sharded cache", Rule::Cache { has_fence: true }, 3, 2),
+    ("sharded cache", Rule::Cache, 3, 2),
     ("cache on one shard", Rule::SingleShardCache { acks: 1 }, 1, 3),
     ("durable shard", Rule::Durable { acks: 1 }, 1, 3),
     ("durable cluster", Rule::Durable { acks: 1 }, 3, 3),

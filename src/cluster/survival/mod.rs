@@ -13,18 +13,31 @@ mod quorum;
 mod tests;
 
 pub use self::quorum::{Count, Quorum, ShardQuorum, majority_of};
+use crate::config::deployment::Deployment;
 
-/// The rule in force, which follows from the nodes' settings.
+/// The rule in force, which follows from the nodes' deployment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rule {
     /// A majority of the primaries serves and elects, as in Redis Cluster.
     Primaries,
-    /// A sharded cache, whose autopilot gives up lost shards. A node of 0.6.0 may lack the fence.
-    Cache { has_fence: bool },
+    /// A sharded cache, whose autopilot gives up lost shards.
+    Cache,
     /// Every node has `min-replicas-to-ack`, so a shard also needs its own members.
     Durable { acks: usize },
     /// A cache on one shard: as [`Rule::Durable`], but it restarts empty if it has lost its data.
     SingleShardCache { acks: usize },
+}
+
+impl Rule {
+    #[must_use]
+    pub fn of(deployment: Deployment) -> Rule {
+        match deployment.acks as usize {
+            0 if deployment.needs_node_majority() => Rule::Cache,
+            0 => Rule::Primaries,
+            acks if deployment.restarts_empty() => Rule::SingleShardCache { acks },
+            acks => Rule::Durable { acks },
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -180,7 +193,7 @@ impl<P> Cluster<P> {
         let shard = &self.shards[index];
         let outcome = match self.rule {
             Rule::Primaries => self.by_primaries(shard, false),
-            Rule::Cache { has_fence } => self.in_cache(shard, has_fence),
+            Rule::Cache => self.in_cache(shard),
             Rule::Durable { acks } => self.by_shard_votes(shard, acks),
             Rule::SingleShardCache { acks } => self.by_shard_votes(shard, acks).or_else(|cause| {
                 let may_restart = shard.quorum(acks).may_restart_empty(shard.count(Node::is_live));
@@ -203,10 +216,8 @@ impl<P> Cluster<P> {
     #[must_use]
     pub fn has_nodes_to_replace_primaries(&self) -> bool {
         match self.rule {
-            Rule::Primaries | Rule::Cache { has_fence: false } => true,
-            Rule::Cache { has_fence: true } => {
-                Quorum::to_take_over(self.all()).has_enough_nodes(self.live().nodes)
-            }
+            Rule::Primaries => true,
+            Rule::Cache => Quorum::to_take_over(self.all()).has_enough_nodes(self.live().nodes),
             Rule::Durable { acks } | Rule::SingleShardCache { acks } => {
                 self.shards.iter().all(|it| it.count(Node::is_live) >= it.quorum(acks).to_elect())
             }
@@ -257,12 +268,12 @@ impl<P> Cluster<P> {
         }
     }
 
-    fn in_cache(&self, shard: &Shard<P>, has_fence: bool) -> Result<Outcome, Cause> {
+    fn in_cache(&self, shard: &Shard<P>) -> Result<Outcome, Cause> {
         let has_live_node = |shard: &Shard<P>| shard.nodes().any(Node::is_live);
-        match self.by_primaries(shard, has_fence) {
+        match self.by_primaries(shard, true) {
             Err(Cause::LostShard) => {}
-            Err(_) if has_fence && Quorum::to_take_over(self.all()).is_met_by(self.live()) => {
-                self.check_quorum(self.live_with_successors(has_live_node), has_fence)?;
+            Err(_) if Quorum::to_take_over(self.all()).is_met_by(self.live()) => {
+                self.check_quorum(self.live_with_successors(has_live_node), true)?;
                 if shard.primary.is_live() || shard.nodes().any(Node::has_data) {
                     return Ok(Outcome::NeedsAutopilot(Repair::Takeover));
                 }

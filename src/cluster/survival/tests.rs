@@ -30,14 +30,14 @@ fn all_clusters() -> Vec<Cluster<usize>> {
     let mut clusters = Vec::new();
     for members in 1..=NODES_MAX {
         for sizes in partitions(members, members) {
-            let mut rules = vec![Rule::Primaries, Rule::Cache { has_fence: false }];
+            let mut rules = vec![Rule::Primaries];
             for acks in 1..sizes[0] {
                 rules.push(Rule::Durable { acks });
                 rules.extend((sizes.len() == 1).then_some(Rule::SingleShardCache { acks }));
             }
             clusters.extend(rules.into_iter().map(|rule| cluster(rule, &sizes, 0)));
             // Only the fence counts spares.
-            let fenced = |spares| cluster(Rule::Cache { has_fence: true }, &sizes, spares);
+            let fenced = |spares| cluster(Rule::Cache, &sizes, spares);
             clusters.extend((0..=NODES_MAX - members).map(fenced));
         }
     }
@@ -97,7 +97,7 @@ fn each_cause_has_its_numbers() {
     let cause = |rule, sizes: &[usize], lost: &[usize]| {
         cluster(rule, sizes, 0).without(|node| lost.contains(node)).outcome().cause()
     };
-    let (cache, durable) = (Rule::Cache { has_fence: true }, Rule::Durable { acks: 1 });
+    let (cache, durable) = (Rule::Cache, Rule::Durable { acks: 1 });
     let few_primaries = Some(Cause::PrimaryMinority { live: 1, all: 3 });
     assert_eq!(cause(Rule::Primaries, &[2; 3], &[0, 2]), few_primaries);
     assert_eq!(cause(cache, &[2; 3], &[0, 2]), None);
@@ -132,7 +132,7 @@ fn cluster_can_serve_without_the_nodes_to_replace_a_primary() {
         assert_eq!(rest.outcome(), Outcome::Serves);
         rest.has_nodes_to_replace_primaries()
     };
-    let (cache, durable) = (Rule::Cache { has_fence: true }, Rule::Durable { acks: 1 });
+    let (cache, durable) = (Rule::Cache, Rule::Durable { acks: 1 });
     assert!(has_nodes(cache, &[2; 3], &[1, 3]) && !has_nodes(cache, &[2; 3], &[1, 3, 5]));
     assert!(has_nodes(durable, &[5], &[1]) && !has_nodes(durable, &[5], &[1, 2]));
 }

@@ -108,7 +108,7 @@ fn may_read_outdated_keys(cx: &Ctx<'_>, flags: Flags) -> bool {
     cx.conditions.contains(Condition::LEASE_EXPIRED)
         && !cx.conditions.contains(Condition::CLUSTER_DOWN)
         && flags.intersects(Flags::READONLY.union(Flags::NO_MANDATORY_KEYS))
-        && (cx.settings.gives_up_lost() || cx.settings.min_replicas_to_ack > 0)
+        && cx.settings.deployment().pauses_reads_without_lease()
 }
 
 /// Repeats the checks for a command that turns out to need more than its own flags declare, such as

@@ -186,11 +186,12 @@ impl Ctx<'_> {
         }
         let has_ttl = self.db.expiry_of(source).is_some();
         let is_evictable = self.settings.policy_of(self.client.db).may_evict(has_ttl);
-        let reason = match self.allows_steps() && !self.settings.is_durable_when_sharded() {
-            true if is_evictable => return,
-            true => Reason::NotEvictable,
-            false => Reason::SeveralSlots,
-        };
+        let reason =
+            match self.allows_steps() && !self.settings.deployment().is_durable_when_sharded() {
+                true if is_evictable => return,
+                true => Reason::NotEvictable,
+                false => Reason::SeveralSlots,
+            };
         self.record_conflict(conflict_of(reason, args.command(), args.request()));
     }
 }

@@ -3,6 +3,8 @@
 use super::split_endpoint;
 use crate::config::Settings;
 
+const SEED_SEPARATORS: &[u8] = b", ";
+
 macro_rules! autopilot {
     ($done:tt $later:tt) => {
         $crate::config::declare::collect! { $done $later "Autopilot" {
@@ -47,58 +49,18 @@ macro_rules! autopilot {
 pub(super) use autopilot;
 
 impl Settings {
-    /// The error text for [`Settings::has_give_up_conflict`].
-    pub const GIVE_UP_CONFLICT: &str = "it is for caches, and needs appendonly no, save \"\" and \
-        min-replicas-to-ack 0 (or cluster-single-shard yes)";
-
     #[must_use]
     pub fn has_autopilot(&self) -> bool {
-        self.seeds().next().is_some()
-    }
-
-    /// Whether `autopilot-give-up-lost` is set together with a setting that keeps data.
-    #[must_use]
-    pub fn has_give_up_conflict(&self) -> bool {
-        let has_durable_shards = self.min_replicas_to_ack > 0 && !self.cluster_single_shard;
-        self.autopilot_give_up_lost && (self.writes_data_files() || has_durable_shards)
-    }
-
-    pub(in crate::config) fn writes_data_files(&self) -> bool {
-        self.appendonly || !self.save.is_empty()
-    }
-
-    /// Whether `autopilot-give-up-lost` is in force. A shared value has no effect on a node whose
-    /// own settings conflict with it.
-    fn may_give_up(&self) -> bool {
-        self.autopilot_give_up_lost && !self.has_give_up_conflict() && self.has_autopilot()
-    }
-
-    /// Whether `autopilot-give-up-lost` is in force without the durability guarantee, so that slots
-    /// can change owners without an election.
-    #[must_use]
-    pub fn gives_up_lost(&self) -> bool {
-        self.may_give_up() && self.min_replicas_to_ack == 0
-    }
-
-    /// Whether `autopilot-give-up-lost` is in force on a single shard with the guarantee, which
-    /// restarts empty if it cannot elect a primary.
-    #[must_use]
-    pub fn restarts_empty(&self) -> bool {
-        self.may_give_up() && self.min_replicas_to_ack > 0
-    }
-
-    /// Whether a node without save points removes the file of a full sync. A cache that gives up
-    /// lost shards must, or a node would restart with outdated values instead of empty.
-    #[must_use]
-    pub fn removes_sync_files(&self) -> bool {
-        self.rdb_del_sync_files || self.autopilot_give_up_lost
+        self.autopilot_seeds.iter().flatten().any(|byte| !SEED_SEPARATORS.contains(byte))
     }
 
     /// The host and port of each seed, or `None` for an invalid one. Commas separate seeds too.
     pub fn seeds(&self) -> impl Iterator<Item = Option<(String, u16)>> {
         let own_port = if self.dials_peers_with_tls() { self.tls_port } else { self.port };
-        let seeds =
-            self.autopilot_seeds.iter().flat_map(|it| it.split(|byte| b", ".contains(byte)));
+        let seeds = self
+            .autopilot_seeds
+            .iter()
+            .flat_map(|it| it.split(|byte| SEED_SEPARATORS.contains(byte)));
         seeds.filter(|seed| !seed.is_empty()).map(move |seed| {
             let text = std::str::from_utf8(seed).ok()?;
             let is_ipv6 = text.trim_matches(['[', ']']).parse::<std::net::Ipv6Addr>().is_ok();

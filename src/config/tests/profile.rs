@@ -158,8 +158,8 @@ fn cache_selects_the_single_shard_settings_only_under_the_autopilot() {
     }
     assert_implies(SINGLE_SHARD, &format!("{sharded}\nmin-replicas-to-ack 1"));
     let settings = single_shard_cache("");
-    assert!(settings.restarts_empty() && settings.ignores_snapshot());
-    assert!(!settings.gives_up_lost(), "those rules assume no guarantee");
+    assert!(settings.deployment().restarts_empty() && settings.ignores_snapshot());
+    assert!(!settings.deployment().gives_up_shards(), "those rules assume no guarantee");
 }
 
 #[test]
@@ -177,7 +177,7 @@ fn single_shard_with_persistence_or_without_the_setting_keeps_its_data() {
 fn explicit_directives_override_the_single_shard_settings() {
     let settings = single_shard_cache("min-replicas-to-ack 2\ngateway-cluster-commands yes");
     assert_eq!(settings.min_replicas_to_ack, 2);
-    assert!(settings.gateway_cluster_commands && settings.restarts_empty());
+    assert!(settings.gateway_cluster_commands && settings.deployment().restarts_empty());
 }
 
 #[test]
@@ -186,11 +186,14 @@ fn only_a_single_shard_without_files_may_give_up_with_the_guarantee() {
         format!("{SINGLE_SHARD}save \"\"\nmin-replicas-to-ack 1\nautopilot-give-up-lost yes\n");
     let allowed = settings_of(&cache);
     assert!(!allowed.has_give_up_conflict());
-    assert!(allowed.restarts_empty() && allowed.ignores_snapshot());
+    assert!(allowed.deployment().restarts_empty() && allowed.ignores_snapshot());
     for line in ["cluster-single-shard no", "appendonly yes", "save 60 1"] {
         let settings = settings_of(&format!("{cache}{line}"));
         assert!(settings.has_give_up_conflict(), "{line}");
-        assert!(!settings.restarts_empty() && !settings.gives_up_lost(), "{line}");
+        assert!(
+            !settings.deployment().restarts_empty() && !settings.deployment().gives_up_shards(),
+            "{line}"
+        );
     }
 }
 

@@ -74,7 +74,7 @@ impl<'p> Planner<'p, '_> {
     fn is_rename_for_steps(&self, call: &Call<'_>) -> bool {
         call.command.spec.name == "rename"
             && self.allows_steps()
-            && !self.cx.settings.is_durable_when_sharded()
+            && !self.cx.settings.deployment().is_durable_when_sharded()
     }
 
     /// Plans a KEYS as a whole SCAN, which is right even while slots move. Returns `None` for any

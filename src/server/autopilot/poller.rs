@@ -63,7 +63,9 @@ impl Poller {
     fn failing_addresses(&self) -> BTreeSet<SocketAddr> {
         let server = &self.peers.server;
         let settings = server.settings();
-        let Some(views) = server.cluster.as_ref().filter(|_| settings.gives_up_lost()) else {
+        let Some(views) =
+            server.cluster.as_ref().filter(|_| settings.deployment().gives_up_shards())
+        else {
             return BTreeSet::new();
         };
         let address = |node: &ViewNode| {

@@ -116,10 +116,9 @@ pub(super) fn settings(settings: &Settings, bus_port: BusPort) -> cluster::Setti
         link_sendbuf_limit: settings.cluster_link_sendbuf_limit,
         repl_ping_replica_period: Millis::from_secs(u64::from(settings.repl_ping_replica_period)),
         empty_primary_wait: u64::try_from(settings.cluster_empty_primary_wait).ok().map(Millis),
-        replicas_to_ack: settings.min_replicas_to_ack,
+        deployment: settings.deployment(),
         single_shard: settings.cluster_single_shard,
         has_autopilot: settings.has_autopilot(),
-        gives_up_lost: settings.gives_up_lost(),
         job_timeout: Millis::from_secs(u64::from(settings.repl_timeout)),
         job_pause_max: Millis(settings.cluster_slot_migration_write_pause_timeout),
         jobs_remembered: usize::try_from(settings.cluster_slot_migration_log_max_len)

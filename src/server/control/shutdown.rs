@@ -199,8 +199,9 @@ impl ControlLoop {
             return true;
         }
         let server = &self.server;
-        let is_cache = serves_slots && server.settings().gives_up_lost();
-        let wait_min = if is_cache { CACHE_REPLICAS_WAIT_MIN } else { Millis::ZERO };
+        let must_wait =
+            serves_slots && server.settings().deployment().awaits_replicas_at_shutdown();
+        let wait_min = if must_wait { CACHE_REPLICAS_WAIT_MIN } else { Millis::ZERO };
         let deadline = now + replica_timeout(server, ending.options).max(wait_min);
         ending.stage = Stage::Replicas { deadline };
         ending.began = now;

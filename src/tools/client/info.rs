@@ -6,6 +6,7 @@ use super::reply::lossy;
 use super::{Address, Failure, Link, Login, ToolError, Topology, discovery, ranges};
 use crate::base::{NodeId, SlotSet};
 use crate::cluster::survival::ShardQuorum;
+use crate::config::deployment::{Deployment, Kind};
 use crate::resp::Value;
 use crate::shard::Term;
 
@@ -102,6 +103,15 @@ impl Info {
         let keys =
             |(name, number): (_, &str)| Some((number.parse().ok()?, self.count(name, "keys")));
         self.names("db").filter_map(keys).collect()
+    }
+
+    /// `None` for a node of release 0.7.0, Redis or Valkey.
+    pub fn deployment(&self) -> Option<Deployment> {
+        Some(Deployment {
+            kind: Kind::named(self.text("deployment"))?,
+            acks: self.text("deployment_acks").parse().ok()?,
+            gives_up_data: self.reported("deployment_gives_up_data")? == 1,
+        })
     }
 
     /// The setting `maxmemory-policy`. In redpoll, the field of that name depends on the database.

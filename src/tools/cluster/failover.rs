@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use super::operation::Operation;
 use super::outlook::Outlook;
-use super::settings::{ACKS, PAUSED, Settings};
+use super::settings::{PAUSED, Settings};
 use super::status::{self, Statuses};
 use super::{Session, databases, promotion, show, sync};
 use crate::tools::client::{Info, Member, Node, ToolError, Topology, discovery, member};
@@ -128,8 +128,8 @@ fn warn_of_spreading(session: &Session, promoted: &Member) {
     let link = session.link(&promoted.address);
     let Ok(settings) = link.and_then(|mut link| Settings::read(&mut link, &["*"])) else { return };
     if spreads_primaries(&settings) {
-        let is_sharded_cache = settings.is_cache() && settings.number(ACKS) == 0;
-        let delay = if is_sharded_cache { "after five minutes" } else { "soon" };
+        let has_node_majority = settings.deployment().needs_node_majority();
+        let delay = if has_node_majority { "after five minutes" } else { "soon" };
         show::notice(&show::warning(&format!(
             "the autopilot may undo this failover {delay}, to spread the primaries. To prevent \
              that, set autopilot-paused yes"

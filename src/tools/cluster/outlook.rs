@@ -11,6 +11,7 @@ use crate::base::NodeId;
 use crate::cluster::survival::{
     Cause, Cluster, Liveness, Node, Outcome, Quorum, Repair, Rule, Shard,
 };
+use crate::config::deployment::Deployment;
 use crate::tools::client::{FailureKind, Info, Member, Topology};
 
 /// A cluster as the survival rules see it. A node is live if it answers the tool.
@@ -51,17 +52,17 @@ impl Outlook {
     pub(super) fn acks(&self) -> Option<usize> {
         match self.cluster.rule {
             Rule::Durable { acks } | Rule::SingleShardCache { acks } => Some(acks),
-            Rule::Primaries | Rule::Cache { .. } => None,
+            Rule::Primaries | Rule::Cache => None,
         }
     }
 
     pub(super) fn is_cache(&self) -> bool {
-        matches!(self.cluster.rule, Rule::Cache { .. } | Rule::SingleShardCache { .. })
+        matches!(self.cluster.rule, Rule::Cache | Rule::SingleShardCache { .. })
     }
 
     /// Whether the autopilot gives the slots of a dead primary to another node.
     pub(super) fn replaces_primaries(&self) -> bool {
-        matches!(self.cluster.rule, Rule::Cache { .. }) && !self.is_paused
+        self.cluster.rule == Rule::Cache && !self.is_paused
     }
 
     /// The outcome of the shard of `primary`, if that has slots.
@@ -71,7 +72,7 @@ impl Outlook {
 
     /// Whether the live nodes have the quorum with which the primaries elect a replica.
     pub(super) fn has_majority(&self) -> bool {
-        let has_fence = self.cluster.rule == Rule::Cache { has_fence: true };
+        let has_fence = self.cluster.rule == Rule::Cache;
         Quorum::to_serve(self.cluster.all(), has_fence).is_met_by(self.cluster.live())
     }
 
@@ -134,19 +135,15 @@ fn rule(topology: &Topology, statuses: &Statuses) -> Option<Rule> {
     };
     let relevant = statuses.iter().filter(|(id, _)| matters(**id)).map(|(_, status)| status);
     let acks = relevant.filter_map(Status::acks).min()?;
-    // INFO shows that a node without an autopilot is no cache, but not that another node is one.
-    let is_cache = |status: &Status| match status.settings() {
-        Some(settings) => Some(settings.is_cache()),
+    // The INFO of release 0.7.0 shows only that a node without an autopilot gives up no data.
+    let gives_up_data = |status: &Status| match status.deployment() {
+        Some(deployment) => Some(deployment.gives_up_data),
         None => (!status.info()?.has_autopilot()).then_some(false),
     };
-    match (acks, statuses.values().filter_map(is_cache).min()) {
-        (0, None) => None,
-        (0, Some(false)) => Some(Rule::Primaries),
-        (0, Some(true)) => Some(Rule::Cache { has_fence: true }),
-        (_, Some(true)) => Some(Rule::SingleShardCache { acks }),
-        // A cache on one shard has the same quorums, so this holds whether it is one or not.
-        (_, _) => Some(Rule::Durable { acks }),
-    }
+    // With acknowledgements, the quorums are the same whether the shard is a cache or not.
+    let all_give_up = statuses.values().filter_map(gives_up_data).min();
+    let all_give_up = all_give_up.or((acks > 0).then_some(false))?;
+    Some(Rule::of(Deployment::of_cluster(u32::try_from(acks).unwrap_or(u32::MAX), all_give_up)))
 }
 
 fn owners(topology: &Topology) -> impl Iterator<Item = &Member> {

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::config::deployment::{Deployment, Inputs};
 use crate::config::shape::Shape;
 use crate::tools::client::reply::lossy;
 use crate::tools::client::{Info, Link, ToolError};
@@ -64,22 +65,30 @@ impl Settings {
         }
     }
 
-    /// Whether `autopilot-give-up-lost` is in force.
-    pub(super) fn is_cache(&self) -> bool {
-        self.is_on("autopilot-give-up-lost")
-            && self.is_set("autopilot-seeds")
-            && !self.is_set("save")
-            && !self.is_on("appendonly")
-            && (self.number(ACKS) == 0 || self.is_on(SINGLE_SHARD))
+    /// The deployment of a node whose INFO lacks it: one of release 0.7.0, Redis or Valkey.
+    pub(super) fn deployment(&self) -> Deployment {
+        let shape = self.shape();
+        Deployment::of(Inputs {
+            is_cluster: true,
+            has_autopilot: self.is_set("autopilot-seeds"),
+            has_profile: self.get("profile").is_some_and(|name| name != "none"),
+            asks_to_give_up: self.is_on("autopilot-give-up-lost"),
+            writes_data_files: self.is_set("save") || self.is_on("appendonly"),
+            is_single_shard: shape.is_single_shard,
+            wants_one_shard: shape.shards == 1,
+            acks: shape.acks,
+        })
     }
 }
 
 /// A node's `min-replicas-to-ack`, from its settings or else from its INFO. `None` if both are
 /// unknown.
 pub(super) fn acks(settings: Option<&Settings>, info: Option<&Info>) -> Option<usize> {
-    let shown = |info: &Info| match info.text("shard_promise") {
-        "" | "ending" => 0,
-        _ => info.shard_quorum().acks.max(1),
+    let shown = |info: &Info| match (info.deployment(), info.text("shard_promise")) {
+        (Some(deployment), _) => deployment.acks as usize,
+        // Release 0.7.0 shows only the state of the guarantee.
+        (None, "" | "ending") => 0,
+        (None, _) => info.shard_quorum().acks.max(1),
     };
     settings.map(|settings| settings.number(ACKS)).or_else(|| info.map(shown))
 }

@@ -8,6 +8,7 @@ use sha1::{Digest, Sha1};
 use super::settings::{self, Settings};
 use super::users;
 use crate::base::NodeId;
+use crate::config::deployment::Deployment;
 use crate::tools::client::{
     Address, Failure, FailureKind, Info, Job, Link, Login, Node, ToolError, Topology, discovery,
     reply,
@@ -129,6 +130,11 @@ impl Status {
     /// `None` if the settings could not be read.
     pub(super) fn settings(&self) -> Option<&Settings> {
         self.settings.as_ref().ok()
+    }
+
+    /// The node's deployment, if it is known.
+    pub(super) fn deployment(&self) -> Option<Deployment> {
+        self.info().and_then(Info::deployment).or_else(|| Some(self.settings()?.deployment()))
     }
 
     /// `min-replicas-to-ack`, if it is known.

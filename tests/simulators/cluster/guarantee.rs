@@ -62,7 +62,7 @@ fn a_shard_resumes_after_a_clean_shutdown_of_all_members() {
 #[test]
 fn a_replica_without_the_setting_stays_connected() {
     let mut world = with_guarantee(4);
-    world.settings.replicas_to_ack = 0;
+    world.settings.deployment.acks = 0;
     let node = world.add_node();
     world.meet(node, 0);
     world.run(SECOND);

@@ -125,7 +125,7 @@ fn with_unprotected_spare(seed: u64, has_all_slots: bool) -> World {
         let slots = Slot::all().filter(is_free).collect();
         world.admin(0, &Admin::AddSlots(slots)).expect("free slots");
     }
-    world.settings.replicas_to_ack = 0;
+    world.settings.deployment.acks = 0;
     let spare = world.add_node();
     world.meet(spare, 0);
     world.run_until("all nodes know the spare", Millis::from_secs(20), |world| {

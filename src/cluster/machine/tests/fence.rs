@@ -14,7 +14,7 @@ const SIX: &str = "\
 
 fn settings(gives_up_lost: bool) -> Settings {
     Settings {
-        gives_up_lost,
+        deployment: Deployment::of_cluster(0, gives_up_lost),
         node_timeout: TIMEOUT,
         require_full_coverage: false,
         ..Settings::default()

@@ -4,7 +4,10 @@ use super::*;
 use crate::cluster::io::OldData;
 
 fn cache(nodes: &str) -> Fixture {
-    let mut fixture = Fixture::with(nodes, Settings { gives_up_lost: true, ..Settings::default() });
+    let mut fixture = Fixture::with(
+        nodes,
+        Settings { deployment: Deployment::SHARDED_CACHE, ..Settings::default() },
+    );
     fixture.step(Input::Loaded { slots: slots(0..1) });
     fixture
 }

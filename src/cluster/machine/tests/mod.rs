@@ -34,6 +34,7 @@ use crate::cluster::nodes_conf;
 use crate::cluster::settings::Settings;
 use crate::cluster::succession::{Floor, Position};
 use crate::cluster::topology::Node;
+use crate::config::deployment::Deployment;
 use crate::resp::Value;
 
 const START: Millis = Millis(1_800_000_000_000);

@@ -140,7 +140,14 @@ fn an_empty_primary_stops_waiting_once_its_replica_reports_that_it_has_no_more()
         (Nothing, Nothing, Unreported, 0, true),
         (Nothing, Nothing, Keys, 1, true),
     ] {
-        let mut fixture = loaded(MINE, Settings { replicas_to_ack, ..Settings::default() }, own);
+        let mut fixture = loaded(
+            MINE,
+            Settings {
+                deployment: Deployment::of_cluster(replicas_to_ack, false),
+                ..Settings::default()
+            },
+            own,
+        );
         report(&mut fixture, 'c', other);
         fixture.advance_clock(Millis(100), "");
         report(&mut fixture, 'b', replica);
@@ -232,7 +239,13 @@ fn a_primary_with_keys_waits_for_a_loading_replica_but_not_for_another_server() 
 fn outside_a_cache_a_failing_replica_has_five_seconds_to_return() {
     let nodes = MINE.replace("slave {a}", "slave,fail {a}");
     for (keys, gives_up_lost) in [(0..0, false), (0..1, false), (0..0, true)] {
-        let mut fixture = Fixture::with(&nodes, Settings { gives_up_lost, ..Settings::default() });
+        let mut fixture = Fixture::with(
+            &nodes,
+            Settings {
+                deployment: Deployment::of_cluster(0, gives_up_lost),
+                ..Settings::default()
+            },
+        );
         fixture.report_history(Some(Position { replid: replid('2'), offset: 10 }), 10);
         fixture.ping_from('c', vec![]);
         fixture.step(Input::Loaded { slots: slots(keys) });

@@ -112,7 +112,7 @@ impl ByEpoch {
                 lost = slots;
             }
         }
-        if cx.settings.gives_up_lost && moved == *claims {
+        if cx.settings.deployment.gives_up_shards() && moved == *claims {
             record_give_up(cx, subject, &losers);
         }
         record_failovers(cx, subject, losers);

@@ -19,7 +19,7 @@ const WAITING_MAX: usize = 1024;
 impl ByLog {
     /// Takes note of the SLOT_LOG flag in another node's heartbeat.
     pub fn record_slot_log_flag(&mut self, cx: &Context, sender: NodeId, header: &Header) {
-        if cx.settings.replicas_to_ack > 0 || cx.slot_state().is_some() {
+        if cx.settings.deployment.acks > 0 || cx.slot_state().is_some() {
             let has_log = header.message_flags.contains(MessageFlags::SLOT_LOG);
             self.peers.insert(sender, has_log);
         }

@@ -38,7 +38,7 @@ impl ByLog {
         let can_be_member = |flags: NodeFlags| {
             flags.contains(NodeFlags::SHARD_MESSAGES) && !flags.contains(NodeFlags::NOFAILOVER)
         };
-        cx.settings.replicas_to_ack == 0
+        cx.settings.deployment.acks == 0
             || status.is_guaranteed
             || !cx.table.replicas_of(cx.my_id()).any(|node| can_be_member(node.flags()))
     }
@@ -49,7 +49,7 @@ impl ByLog {
     /// known to keep no slots in its log.
     pub(super) fn may_import_from(&self, cx: &Context, source: NodeId) -> bool {
         self.may_take_slots(cx)
-            && (cx.settings.replicas_to_ack == 0
+            && (cx.settings.deployment.acks == 0
                 || self.status.is_guaranteed
                 || self.has_slot_log(source) == Some(false))
     }
@@ -190,5 +190,5 @@ pub fn write_problem(cx: &Context) -> Option<String> {
     let problem = cx.member().report.as_ref()?.problem.as_ref()?;
     let lacks_replicas = matches!(problem, Problem::TooFewReplicas { .. } | Problem::Unassigned);
     let applies = problem.blocks_writes() || lacks_replicas;
-    (applies && cx.settings.replicas_to_ack > 0).then(|| problem.reason())
+    (applies && cx.settings.deployment.acks > 0).then(|| problem.reason())
 }

@@ -22,6 +22,18 @@ pub(super) const FIELDS: &[Field] = &[
         .on_gateway(Rule::Fixed("standalone")),
     text("server_mode", "Valkey's name for `redis_mode`.", |it| it.server.mode().into())
         .on_gateway(Rule::Fixed("standalone")),
+    text(
+        "deployment",
+        "The deployment that the settings describe: `node`, `plain-cluster`, `sharded-cache`, \
+         `single-shard-cache` or `durable`.",
+        |it| it.settings.deployment().kind.keyword().into(),
+    ),
+    gauge("deployment_acks", "The `min-replicas-to-ack` in force.", |it| {
+        it.settings.deployment().acks.into()
+    }),
+    gauge("deployment_gives_up_data", "1 if `autopilot-give-up-lost` is in force.", |it| {
+        it.settings.deployment().gives_up_data.into()
+    }),
     text("os", "Kernel name, kernel release and machine architecture.", |it| {
         it.server.identity.os.as_str().into()
     }),

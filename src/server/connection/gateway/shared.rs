@@ -198,7 +198,7 @@ impl Gateways {
 /// other nodes serve again within five node timeouts, so the clients gain nothing by staying.
 fn isolation_limit(settings: &Settings) -> Duration {
     let limit = settings.gateway_timeout.to_duration();
-    match settings.gives_up_lost() {
+    match settings.deployment().releases_isolated_clients() {
         true => limit.min(settings.cluster_node_timeout.to_duration().saturating_mul(5)),
         false => limit,
     }

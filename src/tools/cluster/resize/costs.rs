@@ -5,6 +5,7 @@ use super::plan::Plan;
 use super::progress;
 use super::room::{self, Shortfall};
 use crate::cluster::survival::{Cluster, Node, Outcome, Repair, Rule, Shard};
+use crate::config::deployment::Deployment;
 use crate::config::shape::Shape;
 use crate::tools::cluster::show::bytes;
 
@@ -59,11 +60,8 @@ fn lost_guarantee(inspection: &Inspection) -> Vec<String> {
 
 /// The harm that the loss of one primary does to the new shape, unless an election repairs it.
 fn loss_of_a_primary(inspection: &Inspection, to: Shape) -> Option<&'static str> {
-    let rule = match to.acks {
-        0 if inspection.coordinator()?.settings.is_cache() => Rule::Cache { has_fence: true },
-        0 => Rule::Primaries,
-        acks => Rule::Durable { acks: acks as usize },
-    };
+    let gives_up_data = to.acks == 0 && inspection.coordinator()?.deployment().gives_up_data;
+    let rule = Rule::of(Deployment::of_cluster(to.acks, gives_up_data));
     let shard = |index| Shard {
         primary: Node::new((), index > 0),
         replicas: vec![Node::new((), true); to.replicas.into()],

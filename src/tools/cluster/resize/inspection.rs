@@ -3,6 +3,7 @@
 use std::time::Instant;
 
 use crate::base::{NodeId, Slot};
+use crate::config::deployment::Deployment;
 use crate::config::shape::Shape;
 use crate::tools::client::{Address, Failure, Info, Login, Node, ToolError, Topology, discovery};
 use crate::tools::cluster::settings::Settings;
@@ -69,6 +70,10 @@ impl InspectedNode {
     /// INFO's `autopilot_shape_source`, which a node of 0.6.0 lacks.
     pub(super) fn shape_source(&self) -> &str {
         self.info.text("autopilot_shape_source")
+    }
+
+    pub(super) fn deployment(&self) -> Deployment {
+        self.info.deployment().unwrap_or_else(|| self.settings.deployment())
     }
 
     pub(super) fn state(&self) -> &str {

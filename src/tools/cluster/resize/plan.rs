@@ -3,6 +3,7 @@
 
 use super::inspection::{InspectedNode, Inspection};
 use super::room;
+use crate::config::deployment::Deployment;
 use crate::config::shape::Shape;
 use crate::tools::client::ToolError;
 use crate::tools::cluster::settings::PAUSED;
@@ -67,15 +68,11 @@ pub(super) fn plan(
     Ok(plan)
 }
 
-/// Whether the cluster has `min-replicas-to-ack` for the sake of its data. A cache has it only on
-/// one shard, which cannot fail over without it.
+/// Whether the cluster keeps its guarantee in every shape. A plain cluster that a resize has shrunk
+/// to one shard has the settings of a durable one, but a resize may take back what it has added.
 fn is_durable(coordinator: &InspectedNode) -> bool {
-    let shape = coordinator.shape;
-    let is_for_failover = match coordinator.shape_source() {
-        "shared" => shape.shards == 1 && shares_acks(coordinator),
-        _ => shape.is_single_shard && coordinator.settings.get("profile") == Some("cache"),
-    };
-    shape.acks > 0 && !is_for_failover
+    let is_added_by_resize = coordinator.shape.shards == 1 && shares_acks(coordinator);
+    coordinator.deployment().is_durable_when_sharded() && !is_added_by_resize
 }
 
 fn shares_acks(node: &InspectedNode) -> bool {
@@ -90,7 +87,7 @@ fn target(
 ) -> Result<Shape, ToolError> {
     let (acks, usual_replicas) = match shards {
         _ if is_durable => (from.acks, from.replicas),
-        1 => (from.acks.max(1), from.replicas.max(2)),
+        1 => (Deployment::acks_on_one_shard(from.acks), from.replicas.max(2)),
         _ if from.shards == 1 => (0, 1),
         _ => (0, from.replicas),
     };

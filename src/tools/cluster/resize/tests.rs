@@ -106,6 +106,10 @@ fn cache_has_the_guarantee_only_on_one_shard() {
     assert_eq!(stages(&three, 1, None), ["1 2 no 1", "1 2 yes 1"]);
     let shrunk = cluster(1, 6, &[ONE, RESIZED, SHARED_ACKS]);
     assert_eq!(stages(&shrunk, 3, None), ["3 1 no 0"], "even without the profile");
+    let own_acks = cluster(1, 9, &[CACHE, ONE, RESIZED, "min-replicas-to-ack=2"]);
+    assert_eq!(stages(&own_acks, 3, None), ["3 1 no 0"], "whatever its acknowledgements");
+    let reported = "deployment=single-shard-cache deployment_acks=1 deployment_gives_up_data=1";
+    assert_eq!(stages(&cluster(1, 9, &[ONE, reported]), 3, None), ["3 1 no 0"], "INFO decides");
 }
 
 #[test]
@@ -114,8 +118,7 @@ fn durable_cluster_keeps_its_guarantee_and_replicas() {
     assert_eq!(stages(&one, 2, None), ["2 2 no (1)"]);
     let three = cluster(3, 9, &[CACHE, DRAINING, "autopilot-shards=3"]);
     assert_eq!(stages(&three, 1, None), ["1 2 no (1)", "1 2 yes (1)"]);
-    let shrunk = cluster(1, 9, &[CACHE, ONE, RESIZED]);
-    assert_eq!(stages(&shrunk, 3, None), ["3 2 no (1)"], "even with the profile");
+    assert_eq!(stages(&cluster(1, 9, &[ONE, RESIZED]), 3, None), ["3 2 no (1)"]);
     let mixed = with_last(one, &[THREE]);
     assert_refused(&mixed, 3, None, 3, "host:7008 has min-replicas-to-ack 0");
 }

@@ -285,7 +285,7 @@ fn no_step_counts_nodes_while_a_dead_primary_or_a_live_node_lacks_the_fence() {
         let mut fleet = cache(1, 3, 1);
         let ([a, b, _], _) = three_shards(&fleet);
         let node = lacks_it(&fleet);
-        fleet.world.reconfigure(node, |settings| settings.gives_up_lost = false);
+        fleet.world.reconfigure(node, |settings| settings.deployment.gives_up_data = false);
         fleet.run(Millis(50));
         isolate(&mut fleet, &[a, b]);
         fleet.run(LONG);
@@ -293,7 +293,7 @@ fn no_step_counts_nodes_while_a_dead_primary_or_a_live_node_lacks_the_fence() {
         assert_eq!(serving(&fleet), Vec::from_iter((node == a).then_some(a)));
 
         assert!(fleet.settle());
-        fleet.world.reconfigure(node, |settings| settings.gives_up_lost = true);
+        fleet.world.reconfigure(node, |settings| settings.deployment.gives_up_data = true);
         fleet.run(Millis(50));
         let ([a, b, _], _) = three_shards(&fleet);
         isolate(&mut fleet, &[a, b]);
@@ -399,7 +399,7 @@ fn second_lease_and_takeover_from_an_unfenced_majority_are_found() {
     isolate(&mut fleet, &[a, b]);
     // The other nodes still believe that both apply the fence.
     for node in [a, b] {
-        fleet.world.reconfigure(node, |settings| settings.gives_up_lost = false);
+        fleet.world.reconfigure(node, |settings| settings.deployment.gives_up_data = false);
     }
     assert!(violation(|| fleet.clone().run(LONG)).contains("lacks the fence"));
     fleet.take_step(of_a, &Step::TakeOver).expect("a replica");
@@ -412,7 +412,7 @@ fn cache_that_stays_down_without_a_host_is_found() {
     let primary = pair(&fleet, 1).0;
     fleet.suffer(Mishap::Failover, primary);
     fleet.run(Millis(1000));
-    fleet.world.reconfigure(primary, |settings| settings.gives_up_lost = false);
+    fleet.world.reconfigure(primary, |settings| settings.deployment.gives_up_data = false);
     let host = (0..3).max_by_key(|host| fleet.primaries_on(*host)).expect("a host");
     let report = violation(|| _ = fleet.check_loss_of_host(host, HostLoss::Killed));
     assert!(report.contains("are not served without host"), "{report}");

@@ -117,7 +117,7 @@ fn a_cache_that_stays_without_a_shard_is_found() {
     finds_with("no progress", 0, Persistence::None, |fleet, primary, replicas| {
         [primary, replicas[0]].into_iter().for_each(|node| fleet.remove(node));
         // The new nodes lack the setting.
-        fleet.world.settings.gives_up_lost = false;
+        fleet.world.settings.deployment.gives_up_data = false;
         fleet.settle();
     });
 }

@@ -198,7 +198,7 @@ impl World {
         let primary = machine.table().me().primary;
         self.nodes[node].for_member.clear();
         let Some(store) = &mut self.nodes[node].store else {
-            let wanted = self.nodes[node].settings.replicas_to_ack as usize;
+            let wanted = self.nodes[node].settings.deployment.acks as usize;
             self.nodes[node].store = Some(Store::open(me, hard_state, wanted, rng));
             return;
         };

@@ -26,6 +26,7 @@ use protocols::cluster::key_transfers::KeyTransfers;
 use protocols::cluster::migration::PausedSlots;
 use protocols::cluster::nodes_conf;
 use protocols::cluster::{ClusterView, Input, Machine, Settings, Stream};
+use protocols::config::deployment;
 use protocols::shard;
 
 use self::data::DataPlane;
@@ -173,7 +174,7 @@ impl World {
             node_timeout: NODE_TIMEOUT,
             replica_validity_factor: 0,
             bus_port: 16379,
-            replicas_to_ack: replicas as u32,
+            deployment: deployment::Deployment::of_cluster(replicas as u32, false),
             allow_replica_migration: replicas == 0,
             job_timeout: Millis(5000),
             job_pause_max: Millis(2000),

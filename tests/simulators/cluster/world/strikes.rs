@@ -102,7 +102,8 @@ impl World {
         self.store(node).begin_shutdown();
         self.reach(node, "shutdown started");
         let mut after = self.pause_left(node) + up_to(&mut self.rng, self.plane.timing.shutdown);
-        let may_report = self.nodes[node].settings.gives_up_lost && self.is_awake(node);
+        let may_report =
+            self.nodes[node].settings.deployment.gives_up_shards() && self.is_awake(node);
         if may_report && self.announce_last_write(node) {
             after = after.max(REPORT_TIME);
         }

@@ -13,6 +13,7 @@ use crate::cluster::migration::{
 };
 use crate::cluster::ownership::ByLog;
 use crate::cluster::{Action, Admin, ClusterView, Input, LocalKeys, Machine, Settings, nodes_conf};
+use crate::config::deployment::Deployment;
 use crate::shard::slots::{SlotEntry, SlotLog, SlotState};
 use crate::shard::{self, Group, HardState, LeaderEligibility, Leading, Output, Term};
 
@@ -93,7 +94,7 @@ fn new_node(me: usize, now: Millis) -> Node {
         node_timeout: Millis(1000),
         job_pause_max: Millis(2000),
         require_full_coverage: false,
-        replicas_to_ack: if me == PLAIN { 0 } else { 1 },
+        deployment: Deployment::of_cluster(u32::from(me != PLAIN), false),
         ..Settings::default()
     };
     let saved = nodes_conf::parse(&text, now, false).expect("a valid file");

@@ -77,7 +77,7 @@ impl Fleet {
     pub(super) fn check_step(&mut self, node: usize, step: &Step, polled: &[Polled]) {
         let table = self.world.machine(node).table();
         let store = self.world.stored(node);
-        let has_setting = self.world.nodes[node].settings.gives_up_lost;
+        let has_setting = self.world.nodes[node].settings.deployment.gives_up_shards();
         if has_setting && matches!(step, Step::TakeOver | Step::GiveUp { .. }) {
             self.check_fences(node, |other| polled.iter().any(|it| it.node == other));
         }

@@ -165,7 +165,7 @@ impl Fleet {
         let now = self.world.now;
         let is_late = self.hazards.late_status;
         let sim = &self.world.nodes[node];
-        let view = sim.view.clone().filter(|_| sim.settings.gives_up_lost);
+        let view = sim.view.clone().filter(|_| sim.settings.deployment.gives_up_shards());
         let open = all.into_iter().map(|ip| {
             let mut known = view.iter().flat_map(|view| &view.nodes);
             let is_failing = known.any(|it| it.is_suspected && it.ip == ip);

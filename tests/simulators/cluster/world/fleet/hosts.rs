@@ -83,12 +83,7 @@ impl Fleet {
             let replicas = replicas.map(|it| node(it.id)).collect();
             shards.push(Shard { primary: node(primary.id), replicas });
         }
-        let rule = match (self.setup.is_cache(), self.setup.acks as usize) {
-            (true, 0) => Rule::Cache { has_fence: true },
-            (true, acks) => Rule::SingleShardCache { acks },
-            (false, 0) => Rule::Primaries,
-            (false, acks) => Rule::Durable { acks },
-        };
+        let rule = Rule::of(self.setup.deployment());
         Cluster { rule, shards, spares: others.iter().map(|it| node(it.id)).collect() }.outcome()
     }
 

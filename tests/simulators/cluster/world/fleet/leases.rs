@@ -43,7 +43,8 @@ impl Fleet {
         let voters = Vec::from_iter(voters.filter_map(|it| world.find(it.id)));
         let is_absent = |it: &&usize| !has_answered(**it) && !world.nodes[**it].is_retired;
         let absent = Vec::from_iter(voters.iter().filter(is_absent));
-        let unfenced = absent.iter().find(|it| !world.nodes[***it].settings.gives_up_lost);
+        let unfenced =
+            absent.iter().find(|it| !world.nodes[***it].settings.deployment.needs_node_majority());
         if let Some(primary) = unfenced.filter(|_| 2 * absent.len() > voters.len()) {
             self.fail(&format!("node {heir} takes over, although node {primary} lacks the fence"));
         }

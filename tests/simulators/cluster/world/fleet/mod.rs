@@ -17,6 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use protocols::base::{Millis, SlotSet};
 use protocols::cluster::admin::SetSlot;
 use protocols::cluster::autopilot::{Local, Shape, Status, Verdict};
+use protocols::config::deployment;
 
 use self::checkers::Departure;
 use self::driver::{Command, Driver};
@@ -46,6 +47,10 @@ impl Setup {
     /// A cache has no data files, and has `autopilot-give-up-lost`.
     pub fn is_cache(&self) -> bool {
         self.persistence == Persistence::None
+    }
+
+    pub fn deployment(&self) -> deployment::Deployment {
+        deployment::Deployment::of_cluster(self.acks, self.is_cache())
     }
 
     /// A cache with the guarantee has `cluster-single-shard`.
@@ -123,9 +128,8 @@ impl Fleet {
         // The logs are simulated even without the guarantee.
         let empty = super::Shape { primaries: 0, replicas_each: 0 };
         let mut world = World::keeping_data(seed, empty, 1);
-        world.settings.replicas_to_ack = setup.acks;
+        world.settings.deployment = setup.deployment();
         world.settings.has_autopilot = true;
-        world.settings.gives_up_lost = setup.is_cache() && setup.acks == 0;
         world.settings.single_shard = setup.is_single_shard_cache();
         world.settings.replica_validity_factor = if setup.is_cache() { 10 } else { 0 };
         world.settings.repl_ping_replica_period = Millis(1000);
@@ -387,8 +391,8 @@ impl Fleet {
         let local = Local {
             shape: Some(*shape),
             is_founding: driver.pilot.is_founding(),
-            gives_up_lost: self.world.settings.gives_up_lost,
-            has_node_majority: self.world.nodes[node].settings.gives_up_lost,
+            gives_up_lost: self.world.settings.deployment.gives_up_shards(),
+            has_node_majority: self.world.nodes[node].settings.deployment.needs_node_majority(),
             is_stalling: self.is_stalling(node),
             restarts_empty: self.setup.is_single_shard_cache(),
             replicas_to_ack: self.setup.acks,

@@ -121,7 +121,9 @@ impl Fleet {
 
     /// In a sharded cache, spreading may wait for longer than a run lasts.
     fn may_delay_spreading(&self) -> bool {
-        self.present().into_iter().all(|node| self.world.nodes[node].settings.gives_up_lost)
+        self.present()
+            .into_iter()
+            .all(|node| self.world.nodes[node].settings.deployment.gives_up_shards())
     }
 
     fn reports(&self, node: usize, state: State) -> bool {
