@@ -47,7 +47,7 @@ impl Floor {
 /// What is known about a node's data.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Data {
-    /// `None` if the node does not report it, as Redis, Valkey and 0.6.0 do not.
+    /// `None` if the node does not report it, as Redis and Valkey do not.
     pub replid: Option<ReplId>,
     pub offset: u64,
     /// The data is older than `cluster-replica-validity-factor` allows. Only the node knows that.

@@ -133,9 +133,7 @@ impl<'a> Outage<'a> {
         let silences = witnesses.filter_map(|it| it.entry(primary)?.silent_for);
         let is_too_old = replica.too_old_for > silences.min().unwrap_or(0);
         let data = Data { replid: replica.replid, offset: replica.offset, is_too_old };
-        let mut entries = self.inventory.poll.all().filter_map(|node| node.entry(replica.me.id));
-        entries.any(|entry| entry.is_outdated)
-            || may_lead(data, Occasion::Failure(self.floor_of(primary).as_ref())).is_err()
+        may_lead(data, Occasion::Failure(self.floor_of(primary).as_ref())).is_err()
     }
 
     /// The latest floor of a primary that an answering node knows.

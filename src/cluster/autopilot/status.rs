@@ -63,8 +63,6 @@ pub struct Entry {
     pub is_connected: bool,
     /// Milliseconds since the node's last frame, if the reporting process has heard from it.
     pub silent_for: Option<u64>,
-    /// Only a node of 0.6.0 sets this, for a replica whose primary has shut down ahead of it.
-    pub is_outdated: bool,
     /// The floor of a failing primary, and the milliseconds since it is known to have been in
     /// force.
     pub floor: Option<(Floor, u64)>,
@@ -94,7 +92,6 @@ impl Entry {
             is_failing,
             is_connected: node.is_me() || node.gossip.outbound.is_some(),
             silent_for: node.gossip.has_sent_heartbeat.then_some(silence.0),
-            is_outdated: false,
             floor: floor.map(|known| (known.floor.clone(), now.since(known.at).0)),
             has_node_majority: node.gossip.has_fence == Some(true),
             lacks_node_majority: node.gossip.has_fence == Some(false),
@@ -232,7 +229,7 @@ pub struct Membership {
     pub listed: BTreeSet<NodeId>,
     /// If the durability guarantee is not in force: the reason and the remedy.
     pub problem: Option<String>,
-    /// The two parts of `problem`. Release 0.6.0 does not report them.
+    /// The two parts of `problem`.
     pub problem_parts: Option<(String, String)>,
     pub lacks_quorum: bool,
     pub has_foreign_primary: bool,
@@ -306,8 +303,6 @@ pub struct Status {
     pub has_synced: bool,
     /// For how many milliseconds this replica's data has been too old for an election.
     pub too_old_for: u64,
-    /// Always true. Release 0.6.0 sends neither `Reset` nor, to a replica, `GiveUp` without it.
-    pub knows_resets: bool,
     /// The node has `cluster-replica-no-failover`.
     pub refuses_failover: bool,
     /// The node's `cluster_state` is `fail`.
@@ -354,7 +349,6 @@ impl Status {
             replid: table.me().gossip.replid.known(),
             has_synced: machine.has_synced(),
             too_old_for: machine.data_too_old_for().0,
-            knows_resets: true,
             refuses_failover: table.me().has(NodeFlags::NOFAILOVER),
             is_down: !machine.is_ok(),
             is_in_manual_failover: machine.is_in_manual_failover(),
@@ -522,10 +516,7 @@ impl Status {
     }
 
     pub(super) fn shard_problem_parts(&self) -> Option<ShardProblem> {
-        let whole = self.shard_problem()?;
-        let parts = self.membership.as_ref()?.problem_parts.clone();
-        let unknown = || ("the durability guarantee is not in force".to_owned(), whole.to_owned());
-        let (cause, remedy) = parts.unwrap_or_else(unknown);
+        let (cause, remedy) = self.membership.as_ref()?.problem_parts.clone()?;
         Some(ShardProblem { cause, remedy })
     }
 

@@ -109,8 +109,6 @@ bitflags! {
         /// set if the hostname is the only extension, so that the sender is not mistaken for Redis
         /// 7.0. A redpoll flag.
         const ANNOUNCEMENT_WITHHELD = 1 << 8;
-        /// The FAIL message is from a node of 0.6.0, and names a replica whose keys are outdated.
-        const OUTDATED = 1 << 9;
         /// With [`MessageFlags::HAS_DATA`], the sender's [`Contents`]. Both are redpoll flags.
         const NO_KEYS = 1 << 10;
         const HAS_DATA = 1 << 11;

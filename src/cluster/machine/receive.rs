@@ -42,13 +42,6 @@ impl Machine {
             }
             (_, Body::ShardMessage(message)) => self.receive_shard_message(link, sender, message),
             (None, _) => {} // all other frames from an unknown node are ignored
-            (Some(_), Body::Fail(node))
-                if frame.header.message_flags.contains(MessageFlags::OUTDATED) =>
-            {
-                if node == cx.my_id() && cx.table.me().gossip.replication_offset > 0 {
-                    self.drop_outdated_keys();
-                }
-            }
             (Some(sender), Body::Fail(node)) => {
                 failure::on_fail_message(cx, sender, node);
                 let is_own_primary = sender == node && cx.table.me().primary == Some(node);

@@ -277,7 +277,7 @@ pub enum ReportedReplid {
     /// It has not answered yet, or is loading its files.
     #[default]
     Awaited,
-    /// It runs another server, or 0.6.0.
+    /// It runs Redis or Valkey.
     Never,
     Is(ReplId),
 }

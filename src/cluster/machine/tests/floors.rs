@@ -142,12 +142,11 @@ fn restarted_primary_deletes_the_keys_of_a_file_below_its_floor() {
 }
 
 #[test]
-fn replica_heeds_the_report_of_0_6_0_once_its_stream_has_stalled_for_a_node_timeout() {
+fn replica_drops_its_keys_on_request_once_its_stream_has_stalled_for_a_node_timeout() {
     let mut fixture = replica();
     for (span, must_delete) in [(900, false), (100, true)] {
         fixture.advance_clock(Millis(span), "cde");
-        let header = Header { message_flags: MessageFlags::OUTDATED, ..fixture.header_of('c') };
-        fixture.receive(header, Body::Fail(id('a')));
+        fixture.admin(&Admin::DropOutdatedKeys).expect("a valid command");
         assert_eq!(has_dropped_keys(&fixture), must_delete);
     }
 }

@@ -6,7 +6,7 @@ use crate::server::replication::outlast_grants;
 use crate::state::replication::leases::UnawareReplica;
 
 impl ReplicaSender<'_> {
-    /// Keeps live grants from a node that could be promoted but would ignore them, as release 0.6.0
+    /// Keeps live grants from a node that could be promoted but would ignore them, as Valkey
     /// does. It cannot be elected without the committed log, so it then never leads during a lease.
     pub(super) async fn protect_from_grants(&self) -> Option<UnawareReplica<'_>> {
         let announced = &self.announced;

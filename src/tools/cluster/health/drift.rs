@@ -157,8 +157,8 @@ fn settings(nodes: &[Subject<'_>], found: &mut Vec<Finding>) {
                          for a database that it does not serve"
                     }
                     "cluster-bus-port-protected-mode" => {
-                        "complete any upgrade first: `no`, the default of 0.6.0, leaves the bus \
-                         open to hosts that prove no secret or certificate"
+                        "give all nodes `yes`: `no` leaves the bus open to hosts that prove no \
+                         secret or certificate"
                     }
                     _ => "if that is not intended, use CONFIG SET and CONFIG REWRITE",
                 };

@@ -88,17 +88,13 @@ impl Name {
 type Group = (Option<Name>, Sums);
 
 /// Groups each database's samples, because two applications may use the same names.
-fn groups_by_database(samples: &[(Option<u8>, Sample<'_>)]) -> Vec<Group> {
-    let mut databases: BTreeMap<Option<u8>, Vec<Sample<'_>>> = BTreeMap::new();
+fn groups_by_database(samples: &[(u8, Sample<'_>)]) -> Vec<Group> {
+    let mut databases: BTreeMap<u8, Vec<Sample<'_>>> = BTreeMap::new();
     samples.iter().for_each(|(db, sample)| databases.entry(*db).or_default().push(*sample));
-    // Beside a node that reports no databases, database 0 alone needs no mention.
-    if databases.keys().all(|db| matches!(db, None | Some(0))) {
-        databases = BTreeMap::from([(None, databases.into_values().flatten().collect())]);
-    }
     let has_several = databases.len() > 1;
     let mut groups = Vec::new();
     for (database, samples) in databases {
-        let database = database.filter(|_| has_several);
+        let database = has_several.then_some(database);
         for (label, sums) in grouping::group(&samples).into_iter().map(summed) {
             groups.push((label.map(|label| Name { label, database }), sums));
         }

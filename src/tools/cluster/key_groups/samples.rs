@@ -36,8 +36,8 @@ pub(in crate::tools::cluster) struct NodeSamples {
 struct Column {
     number: usize,
     step: u64,
-    /// Each name with its database, which release 0.6.0 does not report.
-    names: Vec<(Option<u8>, Box<[u8]>)>,
+    /// Each name with its database.
+    names: Vec<(u8, Box<[u8]>)>,
 }
 
 impl NodeSamples {
@@ -77,10 +77,7 @@ impl NodeSamples {
     }
 
     /// The samples, each with its database.
-    pub(super) fn samples(
-        &self,
-        with_stored: bool,
-    ) -> impl Iterator<Item = (Option<u8>, Sample<'_>)> {
+    pub(super) fn samples(&self, with_stored: bool) -> impl Iterator<Item = (u8, Sample<'_>)> {
         let is_wanted = move |it: &&Column| with_stored || it.number >= StoredColumns::NAMES.len();
         self.columns.iter().filter(is_wanted).flat_map(|column| {
             let weight = column.step as f64;
@@ -93,9 +90,10 @@ impl NodeSamples {
 }
 
 /// The databases of the `count` names of a column. `None` if the reply is malformed.
-fn databases(reply: &Value, column: &str, count: usize) -> Option<Vec<Option<u8>>> {
-    let Some(all) = field(reply, "databases") else { return Some(vec![None; count]) };
-    let Some(numbers) = field(all, column) else { return Some(vec![Some(0); count]) };
+fn databases(reply: &Value, column: &str, count: usize) -> Option<Vec<u8>> {
+    // A node omits the numbers of a column whose names are all in database 0.
+    let numbers = field(reply, "databases").and_then(|all| field(all, column));
+    let Some(numbers) = numbers else { return Some(vec![0; count]) };
     let numbers = numbers.items().filter(|numbers| numbers.len() == count)?;
-    numbers.iter().map(|number| u8::try_from(unsigned(number)?).ok().map(Some)).collect()
+    numbers.iter().map(|number| u8::try_from(unsigned(number)?).ok()).collect()
 }

@@ -67,7 +67,7 @@ impl InspectedNode {
         })
     }
 
-    /// INFO's `autopilot_shape_source`, which a node of 0.6.0 lacks.
+    /// INFO's `autopilot_shape_source`.
     pub(super) fn shape_source(&self) -> &str {
         self.info.text("autopilot_shape_source")
     }

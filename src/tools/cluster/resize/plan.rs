@@ -112,9 +112,6 @@ fn check_autopilots(inspection: &Inspection) -> Result<(), ToolError> {
                 "{name} has no autopilot: give all nodes autopilot-seeds, or change the cluster \
                  with add-node, rebalance and del-node"
             )),
-            "" => ToolError::Usage(format!(
-                "{name} runs an older release, which would ignore the new shape: upgrade it first"
-            )),
             "fixed" => ToolError::Usage(format!(
                 "{name} has REDPOLL_FIXED_SHAPE, as the chart's pods do: change the chart's values \
                  with `helm upgrade` instead"

@@ -151,11 +151,10 @@ fn shape_that_cannot_fail_over_or_lacks_nodes_is_refused() {
 }
 
 #[test]
-fn every_node_needs_a_working_autopilot_of_this_release() {
+fn every_node_needs_a_working_autopilot() {
     let three = || cluster(3, 8, &[CACHE, THREE]);
     for (words, code, text) in [
         ("autopilot_state=", 2, "host:7007 has no autopilot"),
-        ("autopilot_shape_source=", 2, "host:7007 runs an older release"),
         ("autopilot_shape_source=fixed", 2, "helm upgrade"),
         ("autopilot-paused=yes", 3, "paused on host:7007"),
     ] {
