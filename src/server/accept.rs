@@ -15,6 +15,7 @@ use super::net::listen::Service;
 use super::net::{AcceptPolicy, Handshakes, Listener, Port, Socket, tls};
 use super::workers::WorkerHandle;
 use crate::state::Server;
+use crate::state::clients::census::Kind;
 use crate::state::clients::client::{Counting, Origin};
 use crate::state::clients::registry::FULL;
 use crate::state::memory::account::ACCOUNT;
@@ -136,9 +137,12 @@ impl Admitter {
     /// connection has completed its handshake, so the client can read the error.
     fn place(&self, mut socket: Socket, mut origin: Origin, is_gateway: bool) {
         let settings = self.server.settings.load();
-        let Err(reply) =
-            self.admit(&origin, descriptors::capacity().min(settings.maxclients as usize))
-        else {
+        let max = descriptors::capacity().min(settings.maxclients as usize);
+        let admitted = self.admit(&origin, max).or_else(|reply| match is_gateway {
+            true => Err(reply),
+            false => self.admit_extra(&mut origin, max),
+        });
+        let Err(reply) = admitted else {
             self.server.stats.connections_received.fetch_add(1, Ordering::Relaxed);
             let serve = if is_gateway { Order::ServeGateway } else { Order::Serve };
             return self.assign(socket, origin, serve);
@@ -156,6 +160,15 @@ impl Admitter {
         self.count_rejection();
         // The peer may be gone already.
         drop(socket.write_all(reply));
+    }
+
+    /// Admits a connection to the node's own port beyond `max`, in place of a gateway client. An
+    /// application that leaks connections then locks out neither an operator nor a replica.
+    fn admit_extra(&self, origin: &mut Origin, max: usize) -> Result<(), &'static [u8]> {
+        let gateway_clients = self.server.clients.census.count(Kind::GatewayClient);
+        self.admit(origin, max + gateway_clients.min(descriptors::EXTRA_MAX))?;
+        origin.counting = Counting::Extra;
+        Ok(())
     }
 
     fn count_rejection(&self) {

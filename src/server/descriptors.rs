@@ -21,6 +21,9 @@ const KEPT_FOR_HTTP: u64 = 12;
 const KEPT_FOR_TLS: u64 = 16;
 /// The most connections beyond `maxclients` that may be proving `cluster-secret` at a time.
 pub(super) const RESERVED_MAX: usize = 16;
+/// The most connections beyond `maxclients` that the node's own port admits while gateway clients
+/// fill the node.
+pub(super) const EXTRA_MAX: usize = 32;
 /// Extra descriptors that the node requests if the hard limit allows it. They leave room for
 /// pending handshakes, MIGRATE, the console, and peers that join at once.
 const SPARE: u64 = 1024;
@@ -71,7 +74,8 @@ impl Descriptors {
         let trunks = if settings.has_gateway() { self.links * self.workers } else { 0 };
         let has_peers = settings.cluster_enabled && settings.peer_secret().is_some();
         let unproved = if has_peers { RESERVED_MAX as u64 } else { 0 };
-        self.own + self.links + KEPT + http + tls + trunks + unproved
+        let extra = if settings.has_gateway() { EXTRA_MAX as u64 } else { 0 };
+        self.own + self.links + KEPT + http + tls + trunks + unproved + extra
     }
 
     /// The number of clients that fit, up to `maxclients`. Raises the process's limit if the system

@@ -98,6 +98,38 @@ fn full_node_takes_trunks_but_no_further_client() {
     forwarded.check("GET a => 1");
 }
 
+/// Opens connections until the node refuses one.
+fn fill(connect: impl Fn() -> Client) -> Vec<Client> {
+    let admitted = |_| {
+        let mut client = connect();
+        (client.try_call(&["PING"]).ok()?.text() == "PONG").then_some(client)
+    };
+    (0..200).map_while(admitted).collect()
+}
+
+#[test]
+fn own_port_admits_32_more_connections_while_gateway_clients_fill_the_node() {
+    let node = gateway::node(&["--cluster-enabled", "yes", "--maxclients", "40"]);
+    let mut own = node.client();
+    eventually("no other client is left", || own.run("CLIENT LIST").text().lines().count() == 1);
+    let leaked = fill(|| client(&node));
+    assert_eq!(leaked.len(), 39);
+    assert_eq!(fill(|| node.client()).len(), 32);
+    drop(leaked);
+    eventually("no other client is left", || own.run("CLIENT LIST").text().lines().count() == 1);
+    assert_eq!(fill(|| node.client()).len(), 39, "the room is only for a full gateway");
+}
+
+#[test]
+fn full_primary_admits_its_replicas_by_the_secret() {
+    let nodes = gateway::shards(1, ONE_WORKER).nodes;
+    let mut own = nodes[0].client();
+    on_all(&nodes, "CONFIG SET primaryauth password");
+    own.check("CONFIG SET maxclients 1 requirepass password => +OK");
+    own.check("CLIENT KILL TYPE replica => 2");
+    own.check("SET k v => +OK\nWAIT 2 0 => 2");
+}
+
 #[test]
 fn malformed_frame_closes_its_trunk_and_nothing_else() {
     let _plain = support::tls::disable();

@@ -15,15 +15,20 @@ use crate::state::{ClientFlags, Mail};
 #[cold]
 pub(super) fn may_continue(session: &mut Session, worker: &mut Worker) -> bool {
     let Session { client, requests, out, .. } = session;
+    let is_from_node = is_from_node(requests.first());
+    if client.has_proved_secret() {
+        // A replica that has found the node full continues like a new connection.
+        if client.user.is_none() && !is_from_node {
+            client.log_out(worker.server.acl.users().default_user());
+        }
+        return true;
+    }
     if let Counting::Reserved(refusal) = client.shared.counting
-        && !is_from_node(requests.first())
+        && !is_from_node
     {
         out.raw(refusal);
         client.set(ClientFlags::CLOSE_AFTER_REPLY, true);
         return false;
-    }
-    if client.has_proved_secret() {
-        return true;
     }
     let (_, refs) = worker.lend();
     let settings = refs.settings;

@@ -87,6 +87,8 @@ pub enum Action {
 pub enum Failure {
     #[error("error reply to PING from the primary: {0}")]
     Ping(String),
+    #[error("the primary has reached maxclients")]
+    Full,
     #[error("unable to AUTH to the primary: {0}")]
     Auth(String),
     #[error("the node at this address is not this replica's primary: its ID is {0}")]
@@ -218,6 +220,8 @@ impl Handshake {
                     || refusals.iter().any(|refusal| line.starts_with(refusal));
                 if is_alive {
                     self.send_replconf(out)
+                } else if line.starts_with(b"-ERR max number of clients") {
+                    self.fail(Failure::Full, out)
                 } else {
                     self.fail(Failure::Ping(text()), out)
                 }

@@ -1,6 +1,6 @@
 //! Connections beyond `maxclients`, or against protected mode. Another node must reach this one all
-//! the same, for example to revoke the user whose clients have filled it. So a few such connections
-//! get a moment to prove `cluster-secret`.
+//! the same, for example to replicate, or to revoke the user whose clients have filled it. So a few
+//! such connections get a moment to prove `cluster-secret`.
 
 use std::future::poll_fn;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -33,8 +33,8 @@ impl Drop for Permit {
     }
 }
 
-/// Serves a connection if it proves the secret in time, and otherwise rejects it. Its session
-/// accepts only PEER commands.
+/// Serves a connection if it proves the secret in time, and otherwise rejects it. Until then, its
+/// session accepts only PEER commands.
 pub(in crate::server) async fn serve(mut connection: Connection, permit: Permit) {
     let proof = poll_fn(|cx| match connection.poll(cx) {
         Poll::Ready(()) => Poll::Ready(true),
@@ -61,5 +61,7 @@ pub(in crate::server) async fn serve(mut connection: Connection, permit: Permit)
             }
         }
     }
-    drop(connection.end());
+    if let Some(feeding) = connection.end() {
+        feeding.await;
+    }
 }

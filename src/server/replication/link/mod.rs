@@ -32,6 +32,7 @@ use crate::replication::role::{self, Failover, LinkStatus, Role};
 use crate::replication::shortage::OwnFiles;
 use crate::replication::stall::{self, Observation, StallDetector};
 use crate::server::net::{Dialer, Source, Stream};
+use crate::server::peer::prove_secret;
 use crate::server::ticks::Ticks;
 use crate::shard::MemberEvent;
 use crate::state::conditions::Condition;
@@ -67,6 +68,8 @@ pub(super) struct PrimaryLink {
     /// A full sync in the stored form needed a file after all. Until a sync succeeds, the replica
     /// does not ask for that form again, because the next one could end in the same way.
     avoids_stored_form: bool,
+    /// The primary has reached `maxclients`, so the next attempt first proves `cluster-secret`.
+    is_primary_full: bool,
 }
 
 impl PrimaryLink {
@@ -87,6 +90,7 @@ impl PrimaryLink {
             cluster_primary: None,
             may_use_wrong_transport: false,
             avoids_stored_form: false,
+            is_primary_full: false,
         }
     }
 
@@ -111,6 +115,11 @@ impl PrimaryLink {
             let Err(cut) = self.attempt(&host, port, is_tls, &mut stalled).await;
             if self.drain.is_wanted() {
                 return;
+            }
+            let is_full = matches!(cut, LinkError::Handshake(Failure::Full));
+            self.is_primary_full = is_full && !self.is_primary_full && self.can_prove_secret();
+            if self.is_primary_full {
+                continue;
             }
             let was_up = self.with_role(|role| role.is_linked());
             let reason = with_causes(&cut);
@@ -277,7 +286,18 @@ impl PrimaryLink {
             None => self.timeout(),
         };
         let opened = self.dialer.dial_link(host, port, limit, is_tls).await;
-        Ok(Wire::new(opened.map_err(LinkError::Unreachable)?, self.timeout()))
+        let mut stream = opened.map_err(LinkError::Unreachable)?;
+        if let Some(primary) = self.cluster_primary.as_ref().filter(|_| self.is_primary_full) {
+            let proof = prove_secret(&self.server, Some(primary.expected.node), &mut stream);
+            // Redis and Valkey admit no such connection, and neither does a node without a permit.
+            let is_proved = matches!(timeout(limit, proof).await, Ok(Ok(())));
+            is_proved.then_some(()).ok_or(Failure::Full)?;
+        }
+        Ok(Wire::new(stream, self.timeout()))
+    }
+
+    fn can_prove_secret(&self) -> bool {
+        self.cluster_primary.is_some() && self.server.settings.load().peer_secret().is_some()
     }
 
     /// The optional user name and the password for the primary.

@@ -143,6 +143,9 @@ pub struct Origin {
 pub enum Counting {
     /// It is one of the `maxclients`.
     Regular,
+    /// It is beyond `maxclients`, in the room that the node's own port keeps while gateway clients
+    /// fill the node.
+    Extra,
     /// It has found the node full or in protected mode, and may stay only if it is another node's.
     /// Otherwise it gets this reply.
     Reserved(&'static [u8]),
