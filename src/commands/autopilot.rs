@@ -236,7 +236,7 @@ fn local_status(cx: &Ctx<'_>) -> Local {
         upstream,
         memory_shortage: shortage
             .map(|it| MemoryShortage { limit: it.no_room.limit, remedy: it.remedy() }),
-        shared_version: server.autopilot.overlay.load().document.version,
+        shared_version: server.autopilot.shared_version(),
         used_memory: server.read_memory(cx.now).allocated,
         maxmemory: settings.maxmemory,
         compresses: settings.value_compression,

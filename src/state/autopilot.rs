@@ -10,6 +10,7 @@ use super::shared_config::Overlay;
 use crate::base::NodeId;
 use crate::cluster::autopilot::{Shape, Verdict};
 use crate::config::Settings;
+use crate::config::shared::Version;
 
 #[derive(Debug, Default)]
 pub struct Autopilot {
@@ -47,6 +48,12 @@ pub fn is_shape_fixed() -> bool {
 }
 
 impl Autopilot {
+    /// The version of the shared configuration. The users in force are at least as new.
+    #[must_use]
+    pub fn shared_version(&self) -> Version {
+        self.overlay.load().document.version
+    }
+
     /// Whether this node is stalling, and leaves its slots and its clients to the other nodes.
     #[must_use]
     pub fn steps_aside(&self) -> bool {

@@ -165,3 +165,29 @@ fn cache_grows_into_three_shards_and_keeps_its_keys() {
     fleet.wait_for_shape(3, 1);
     fleet.client().check("GET page => old");
 }
+
+#[test]
+#[ignore = "slow"]
+fn replica_that_has_missed_a_revocation_gives_that_user_no_new_value() {
+    let (fleet, [primary, _, replica]) = filled("");
+    let (primary, replica) = (&fleet.nodes[primary], &fleet.nodes[replica]);
+    let mut admin = gateway::client(primary);
+    admin.check("ACL SETUSER app on >password ~* +@all => +OK");
+    let mut app = gateway::client(replica);
+    app.check("AUTH app password => +OK");
+    replica.pause();
+    // Otherwise the change would wait in the replica's socket.
+    let nodes = || primary.client().run("CLUSTER NODES").text();
+    eventually("the replica is marked FAIL", || nodes().contains("slave,fail "));
+    admin.check("ACL SETUSER app resetkeys => +OK\nSET page new => +OK");
+    replica.resume();
+    let mut other = gateway::client(replica);
+    eventually("the replica reads locally", || {
+        let before = info_number(replica, "gateway_local_reads");
+        for _ in 0..50 {
+            other.run("GET page");
+            assert_ne!(app.run("GET page").text(), "new");
+        }
+        info_number(replica, "gateway_local_reads") >= before + 50
+    });
+}

@@ -3,12 +3,13 @@
 use std::fmt;
 
 use crate::base::{Millis, NodeId};
+use crate::config::shared::Version;
 
 /// The AOF keeps only the arguments of PING that begin with `redpoll-`, so it never has a grant.
 const PREFIX: &str = "lease/";
 
 /// The leader's answer to a request for a lease. It travels as the argument of a PING, in the text
-/// form `lease/<holder>/<request>/<offset>/<time>`.
+/// form `lease/<holder>/<request>/<offset>/<time>/<counter>/<proposer>`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Grant {
     pub holder: NodeId,
@@ -18,6 +19,8 @@ pub struct Grant {
     pub offset: u64,
     /// The leader's Unix time.
     pub unix_time: Millis,
+    /// The version of the leader's shared configuration, which has the users.
+    pub users: Version,
 }
 
 impl Grant {
@@ -31,13 +34,18 @@ impl Grant {
             request: fields.next()?.parse().ok()?,
             offset: fields.next()?.parse().ok()?,
             unix_time: Millis(fields.next()?.parse().ok()?),
+            users: match fields.next() {
+                Some(counter) => Version(counter.parse().ok()?, fields.next()?.parse().ok()?),
+                // Release 0.7.0 neither sends nor reads the version.
+                None => Version::default(),
+            },
         })
     }
 }
 
 impl fmt::Display for Grant {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Grant { holder, request, offset, unix_time } = self;
-        write!(f, "{PREFIX}{holder}/{request}/{offset}/{unix_time}")
+        let Grant { holder, request, offset, unix_time, users: Version(counter, proposer) } = self;
+        write!(f, "{PREFIX}{holder}/{request}/{offset}/{unix_time}/{counter}/{proposer}")
     }
 }

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 
 use super::{GRANT_TIME, Grant, LEASE_TIME};
 use crate::base::Millis;
+use crate::config::shared::Version;
 
 /// The most requests, and the most grants, that may be pending. A lease outlasts four renewals.
 const PENDING_MAX: usize = 16;
@@ -66,12 +67,19 @@ impl Lease {
         self.next_request
     }
 
-    /// Takes a grant for this replica from the primary's stream.
-    pub fn on_grant(&mut self, grant: &Grant) {
+    /// Takes a grant for this replica from the primary's stream. `users` is the version of this
+    /// replica's shared configuration. If that is older than the grant's, a user may have been
+    /// revoked, so the lease ends.
+    pub fn on_grant(&mut self, grant: &Grant, users: Version) {
         let Some(at) = self.requests.iter().position(|it| it.0 == grant.request) else { return };
         // The grant was made after the request, so its time on any other node ends later.
         let until = self.requests[at].1 + LEASE_TIME;
         self.requests.drain(..=at);
+        if users < grant.users {
+            self.granted.clear();
+            self.usable = Usable::default();
+            return;
+        }
         let terms = Usable { until, horizon: grant.unix_time + GRANT_TIME };
         push_bounded(&mut self.granted, (grant.offset, terms));
     }

@@ -4,6 +4,7 @@
 use super::lease::Usable;
 use super::*;
 use crate::base::{NodeId, Rng};
+use crate::config::shared::Version;
 
 /// A primary whose first replica commits every write at once.
 struct Primary {
@@ -107,13 +108,32 @@ fn node_is_idle_once_the_last_grant_has_expired() {
     assert_eq!(primary.holders.covered(primary.now), u64::MAX);
 }
 
+fn grant(request: u64) -> Grant {
+    let holder = NodeId::default();
+    Grant { holder, request, offset: 0, unix_time: Millis(5000), users: Version::default() }
+}
+
+#[test]
+fn lease_ends_if_its_primary_has_newer_users() {
+    let version = |counter| Version(counter, NodeId::default());
+    let mut lease = Lease::new(0);
+    for (offset, (of_primary, is_usable)) in
+        (0..).zip([(1, true), (2, true), (3, false), (2, true)])
+    {
+        let request = lease.request(Millis(1000));
+        lease.on_grant(&Grant { offset, users: version(of_primary), ..grant(request) }, version(2));
+        lease.on_settled(offset + 1);
+        assert_eq!(lease.usable() != Usable::default(), is_usable, "{of_primary}");
+    }
+}
+
 #[test]
 fn holder_beyond_the_limit_counts_as_unknown() {
     let rng = &mut Rng::from_seed(1);
     let mut holders = Holders::default();
     let now = Millis(1000);
     for count in 1..=65 {
-        let grant = Grant { holder: NodeId::random(rng), request: 0, offset: 7, unix_time: now };
+        let grant = Grant { holder: NodeId::random(rng), offset: 7, ..grant(0) };
         holders.on_grant(now, &grant);
         assert_eq!(holders.covered(now), if count <= 64 { 7 } else { 0 });
     }
@@ -122,7 +142,6 @@ fn holder_beyond_the_limit_counts_as_unknown() {
 
 #[test]
 fn replica_repeats_its_request_only_a_few_times() {
-    let holder = NodeId::random(&mut Rng::from_seed(1));
     let mut lease = Lease::new(u64::MAX);
     let now = Millis(1000);
     let mut next = Some(lease.request(now));
@@ -130,7 +149,7 @@ fn replica_repeats_its_request_only_a_few_times() {
     while let Some(request) = next {
         assert_eq!(lease.repeat_request(now), None, "a request is unanswered");
         grants += 1;
-        lease.on_grant(&Grant { holder, request, offset: grants, unix_time: Millis(5000) });
+        lease.on_grant(&Grant { offset: grants, ..grant(request) }, Version::default());
         next = lease.repeat_request(now);
     }
     assert_eq!((grants, lease.usable()), (4, Usable::default()));
@@ -141,10 +160,13 @@ fn replica_repeats_its_request_only_a_few_times() {
 #[test]
 fn grant_survives_its_text_form() {
     let holder = NodeId::random(&mut Rng::from_seed(1));
-    let grant = Grant { holder, request: u64::MAX, offset: 12, unix_time: Millis(34) };
+    let grant = Grant { holder, offset: 12, users: Version(5, holder), ..grant(u64::MAX) };
     let text = grant.to_string();
     assert_eq!(Grant::parse(text.as_bytes()), Some(grant));
-    for end in 0..text.len() - 1 {
-        assert_eq!(Grant::parse(&text.as_bytes()[..end]), None);
+    for end in 0..text.len() {
+        assert_ne!(Grant::parse(&text.as_bytes()[..end]), Some(grant));
     }
+    let of_0_7_0 = format!("lease/{holder}/{}/12/5000", u64::MAX);
+    let expected = Grant { users: Version::default(), ..grant };
+    assert_eq!(Grant::parse(of_0_7_0.as_bytes()), Some(expected));
 }

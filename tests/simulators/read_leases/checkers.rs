@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use protocols::base::Millis;
 use protocols::shard::read_leases::{GRANT_TIME, RENEWAL_TIME};
 
-use super::log::{EntryId, FIRST};
+use super::log::{Change, EntryId, FIRST};
 use super::node::NODES;
 use super::world::{Outcome, World};
 
@@ -27,6 +27,8 @@ pub enum Violation {
     ReorderedRound,
     /// A holder and its primary disagree on whether a key has expired.
     DisputedExpiry,
+    /// A local read runs under users that are older than its lease.
+    OldUsers,
 }
 
 /// An event that can be judged only once it is known which entries get committed.
@@ -113,6 +115,8 @@ impl World {
         let has_expired = |node| self.entries[shows].expires() <= self.unix_time(node);
         let agrees = has_expired(node) == has_expired(self.entries[grant].leader);
         self.history.require(agrees, Violation::DisputedExpiry);
+        let Change::Grant(terms) = self.entries[grant].change else { panic!("not a grant") };
+        self.history.require(self.nodes[node].users >= terms.users, Violation::OldUsers);
         self.history.add(Observation::LocalRead { key, shows });
     }
 

@@ -5,6 +5,7 @@ use super::log::Nodes;
 use super::node::NODES;
 use super::rules::Rule;
 use super::world::{Event, Input, World};
+use protocols::config::shared::Version;
 
 /// What can happen to one node.
 #[derive(Clone, Copy, Debug)]
@@ -14,6 +15,7 @@ pub enum Mishap {
     CloseLink { replica: usize },
     ChangeMembers,
     Resize,
+    CopyUsers(Version),
 }
 
 impl World {
@@ -36,8 +38,19 @@ impl World {
             _ => {}
         }
         self.plan_mishaps(victim);
+        if self.rng.below(4) == 0 {
+            self.change_users(victim);
+        }
         let delay = self.up_to(800);
         self.after(delay, Event::Fault);
+    }
+
+    /// Changes the shared configuration without one node, which copies it later.
+    fn change_users(&mut self, absent: usize) {
+        let mut users = self.nodes.iter().map(|node| node.users).max().unwrap_or_default();
+        users.0 += 1;
+        (0..NODES).filter(|&it| it != absent).for_each(|node| self.nodes[node].users = users);
+        self.plan(100, 600, absent, Mishap::CopyUsers(users));
     }
 
     fn random_member(&mut self) -> usize {
@@ -105,6 +118,7 @@ impl World {
             Mishap::CloseLink { replica } => self.close_link(node, replica),
             Mishap::ChangeMembers => self.change_members(node),
             Mishap::Resize => self.resize(node),
+            Mishap::CopyUsers(users) => self.nodes[node].users = self.nodes[node].users.max(users),
         }
     }
 }

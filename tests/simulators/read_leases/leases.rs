@@ -78,7 +78,8 @@ impl World {
             return;
         }
         let (holder, offset) = (node_id(replica), self.nodes[node].log.end());
-        let grant = Grant { holder, request, offset, unix_time: self.unix_time(node) };
+        let (unix_time, users) = (self.unix_time(node), self.nodes[node].users);
+        let grant = Grant { holder, request, offset, unix_time, users };
         let decision = self.with_holders(node, |it, now| it.on_request(now, holder, offset));
         if decision.is_err() {
             if self.has(Rule::HolderMustBePrompt) {
@@ -137,7 +138,9 @@ impl World {
             grant.request = self.nodes[node].leases.own.request(now);
         }
         self.nodes[node].leases.own_grants.push(id);
-        self.nodes[node].leases.own.on_grant(&grant);
+        let users =
+            if self.has(Rule::UsersMustBeCurrent) { self.nodes[node].users } else { grant.users };
+        self.nodes[node].leases.own.on_grant(&grant, users);
         if !self.has(Rule::GrantMustBeSettled) {
             self.nodes[node].leases.own.on_settled(grant.offset + 1);
         }

@@ -55,6 +55,7 @@ fn each_rule_is_needed() {
         (Rule::OlderReleaseWaitsForExpiry, Violation::UnknownLease),
         (Rule::ExportWaitsForExpiry, Violation::OldValue),
         (Rule::OnlySoleOwnerGrants, Violation::OldValue),
+        (Rule::UsersMustBeCurrent, Violation::OldUsers),
     ];
     let is_found = |&(rule, violation): &(Rule, Violation)| {
         (1..=5000).any(|seed| World::new(seed, Some(rule)).run().violations.contains(&violation))

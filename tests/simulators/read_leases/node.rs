@@ -1,6 +1,7 @@
 //! The state of a simulated node.
 
 use protocols::base::{Millis, NodeId, Rng};
+use protocols::config::shared::Version;
 use protocols::shard::read_leases::{Holders, Lease, WriteOffsets};
 
 use super::clients::Output;
@@ -20,6 +21,8 @@ pub struct Node {
     pub started_at: u64,
     /// It runs a release without read leases.
     pub is_older_release: bool,
+    /// The version of its shared configuration.
+    pub users: Version,
     pub term: u64,
     pub role: Role,
     pub log: Log,
@@ -81,6 +84,7 @@ impl Node {
             paused_until: 0,
             started_at: 0,
             is_older_release: false,
+            users: Version::default(),
             term: 0,
             role: Role::Alone,
             log: Log::new(),

@@ -23,4 +23,5 @@ pub enum Rule {
     OlderReleaseWaitsForExpiry,
     ExportWaitsForExpiry,
     OnlySoleOwnerGrants,
+    UsersMustBeCurrent,
 }

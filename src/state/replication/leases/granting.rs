@@ -50,8 +50,9 @@ impl Server {
         });
         match decision {
             Some(Ok(())) => {
+                let users = self.autopilot.shared_version();
                 let end = self.log.append_naming_offset(|offset| {
-                    let grant = Grant { holder, request, offset, unix_time };
+                    let grant = Grant { holder, request, offset, unix_time, users };
                     encode_command(&["PING".to_owned(), grant.to_string()])
                 });
                 self.request_ack(end);

@@ -104,7 +104,8 @@ impl Server {
         self.leases.written.prepare(Slot::COUNT);
         if grant.holder == view.load().my_id() {
             self.with_holders(Holders::on_own_grant);
-            self.leases.with_own(|lease, _| lease.on_grant(grant));
+            let users = self.autopilot.shared_version();
+            self.leases.with_own(|lease, _| lease.on_grant(grant, users));
         } else {
             self.with_holders(|holders, now| holders.on_grant(now, grant));
         }
