@@ -19,7 +19,7 @@ const BARRIER: [&str; 2] = ["PING", "REPLCONF GETACK *"];
 fn primary(linearizable_reads: bool) -> Local {
     let local = Local::with_settings(Settings {
         min_replicas_to_ack: 1,
-        min_replicas_ack_timeout: TIMEOUT,
+        min_replicas_ack_timeout: Some(TIMEOUT),
         linearizable_reads,
         save: Vec::new(),
         ..Settings::default()

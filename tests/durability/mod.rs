@@ -5,6 +5,7 @@
 //! determines the writes and the moment of each crash (1).
 
 mod all_kinds;
+mod busy_replicas;
 mod changed_files;
 mod cluster;
 mod confirmed_replies;

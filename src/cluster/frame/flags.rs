@@ -109,6 +109,9 @@ bitflags! {
         /// set if the hostname is the only extension, so that the sender is not mistaken for Redis
         /// 7.0. A redpoll flag.
         const ANNOUNCEMENT_WITHHELD = 1 << 8;
+        /// The sending replica is applying a long command. A redpoll flag, which release 0.7.0
+        /// ignores.
+        const BUSY = 1 << 14;
         /// With [`MessageFlags::HAS_DATA`], the sender's [`Contents`]. Both are redpoll flags.
         const NO_KEYS = 1 << 10;
         const HAS_DATA = 1 << 11;

@@ -5,6 +5,7 @@
 
 mod addresses;
 pub mod announcement;
+pub mod busy;
 pub mod failure;
 pub mod floors;
 pub mod handshake;

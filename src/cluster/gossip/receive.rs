@@ -263,6 +263,9 @@ pub fn apply_header(cx: &mut Context, sender: NodeId, header: &Header) {
     let has_fence = header.message_flags.contains(MessageFlags::NODE_MAJORITY);
     let is_fence_new = node.has_fence.replace(has_fence) != Some(has_fence);
     node.healthy_at = header.cluster_ok.then_some(now);
+    if header.message_flags.contains(MessageFlags::BUSY) {
+        node.busy_at = Some(now);
+    }
     let contents = Contents::from_flags(header.message_flags);
     let before = std::mem::replace(&mut node.contents, contents);
     // A primary reports that it has no keys only while it asks for a takeover.

@@ -49,6 +49,8 @@ pub enum Input {
     /// Replication progress. `data_age` is a replica's time since its shard's last byte, or
     /// [`Millis::MAX`] if its data is not from its shard's stream.
     Replication { offset: u64, data_age: Millis },
+    /// This replica has been applying one part of its stream for this long. Sent with each tick.
+    Applying(Millis),
     /// Where the dataset comes from. Sent after each change, before `Replication` and `Loaded`.
     Stream(Stream),
     /// What the dataset contains. It is [`Contents::Keys`] while a load or a primary's stream may

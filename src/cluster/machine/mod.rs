@@ -62,7 +62,7 @@ use super::failover::{
     BrokenLink, Candidacy, FloorClock, Health, Lease, ManualFailover, ShardFailover, TakeoverWait,
 };
 use super::frame::Body;
-use super::gossip::{Bus, IdentityCheck, floors, send};
+use super::gossip::{Bus, IdentityCheck, busy, floors, send};
 use super::io::{Action, Input, OldData};
 use super::jobs::Jobs;
 use super::link::{Direction, Opened};
@@ -174,6 +174,7 @@ impl Machine {
             Input::ConfirmPrimary(expected) => self.identity.start(cx, bus, expected),
             Input::LeadershipTransfer => self.on_leadership_transfer(),
             Input::Replication { offset, data_age } => self.record_replication(offset, data_age),
+            Input::Applying(duration) => busy::report(cx, bus, duration),
             Input::Stream(stream) => cx.dataset.stream = stream,
             Input::Contents(contents) => {
                 cx.dataset.contents = contents;

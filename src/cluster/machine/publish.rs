@@ -8,6 +8,7 @@ use arc_swap::ArcSwap;
 use super::Machine;
 use crate::base::{Epoch, Millis, NodeId, Slot, SlotSet};
 use crate::cluster::frame::NodeFlags;
+use crate::cluster::gossip::busy;
 use crate::cluster::gossip::{floors, removal};
 use crate::cluster::jobs::Jobs;
 use crate::cluster::migration::{grant, import};
@@ -177,6 +178,12 @@ impl Machine {
     #[must_use]
     pub fn has_synced(&self) -> bool {
         self.cx.table.me().is_replica() && self.cx.dataset.has_synced()
+    }
+
+    /// The number of this primary's members that are applying a long command.
+    #[must_use]
+    pub fn busy_replicas(&self) -> usize {
+        busy::count(&self.cx)
     }
 
     /// Whether this replica is not in sync although its link may be open: its primary has been

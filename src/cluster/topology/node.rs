@@ -131,6 +131,8 @@ pub struct GossipState {
     /// Whether its latest frame announced the fence of the node majority. A cache saves this for
     /// the primaries, so the frame may be from before this node's start.
     pub has_fence: Option<bool>,
+    /// When the node last reported that it is applying a long command.
+    pub busy_at: Option<Millis>,
     /// The number of nodes that this node has forgotten, and that the peer may still know.
     pub pending_removals: usize,
     /// When it last reported cluster state ok. `None` if its latest frame reported state fail.

@@ -23,8 +23,8 @@ pub use lists::{
 };
 pub use notify::Notify;
 pub use number::{
-    AtLeast, ClientsMemory, Int, KIB, MIB, Memory, MemoryOrPercent, Octal, Probability, Rounded,
-    parse_memory,
+    AtLeast, ClientsMemory, Int, KIB, MIB, Memory, MemoryOrPercent, Octal, OptionalInt,
+    Probability, Rounded, parse_memory,
 };
 pub use shares::{Clauses, DatabasePolicy, Portion, Share, Shares};
 pub use shutdown::{ShutdownKeywords, ShutdownOn};

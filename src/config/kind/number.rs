@@ -46,6 +46,30 @@ impl Whole for Millis {
     }
 }
 
+/// An [`Int`] whose absence has a meaning. An empty argument unsets it, and CONFIG GET then returns
+/// the number in the second field.
+#[derive(Clone, Debug)]
+pub struct OptionalInt<T>(pub Int, pub T);
+
+impl<T: Whole> Kind<Option<T>> for OptionalInt<T> {
+    fn read(&self, args: &[&[u8]], _: &Option<T>, source: Source) -> Result<Option<T>, ValueError> {
+        let is_set = !single(args)?.is_empty();
+        is_set.then(|| self.0.read(args, &self.1, source)).transpose()
+    }
+
+    fn show(&self, value: &Option<T>) -> Vec<u8> {
+        self.0.show(&value.unwrap_or(self.1))
+    }
+
+    fn lines(&self, value: &Option<T>) -> Vec<Vec<u8>> {
+        value.as_ref().map_or_else(|| vec![b"\"\"".to_vec()], |value| self.0.lines(value))
+    }
+
+    fn describe(&self) -> String {
+        format!("{}, or `\"\"`", Kind::<T>::describe(&self.0))
+    }
+}
+
 impl<T: Whole> Kind<T> for Int {
     fn read(&self, args: &[&[u8]], _: &T, _: Source) -> Result<T, ValueError> {
         let value = number::parse_i64(single(args)?).ok_or(ValueError::NotInteger)?;

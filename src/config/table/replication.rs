@@ -1,5 +1,7 @@
 //! Replication settings.
 
+use crate::base::Millis;
+use crate::config::Settings;
 use crate::config::kind::choices;
 
 choices! {
@@ -173,7 +175,12 @@ macro_rules! replication {
             /// error.
             ///
             /// Unit: milliseconds. Zero waits forever.
-            min_replicas_ack_timeout: Millis = Millis(1_000), Int(0..=i64::MAX), AtRuntime + OURS;
+            ///
+            /// Unless it is set, a reply waits for a second, and CONFIG GET returns 1000. In a
+            /// cluster, the reply then also waits while a replica applies one long command, for at
+            /// most `gateway-timeout`.
+            min_replicas_ack_timeout: Option<Millis> = None,
+                OptionalInt(Int(0..=i64::MAX), Settings::DEFAULT_ACK_TIMEOUT), AtRuntime + OURS;
 
             /// Whether a primary replies to a read only after its replicas have confirmed it.
             ///
@@ -186,3 +193,13 @@ macro_rules! replication {
 }
 
 pub(super) use replication;
+
+impl Settings {
+    pub const DEFAULT_ACK_TIMEOUT: Millis = Millis(1000);
+
+    /// How long a reply waits for replicas that are not busy. Zero waits forever.
+    #[must_use]
+    pub fn ack_timeout(&self) -> Millis {
+        self.min_replicas_ack_timeout.unwrap_or(Self::DEFAULT_ACK_TIMEOUT)
+    }
+}

@@ -164,7 +164,8 @@ impl Session {
         self.tickets += 1;
         let ticket = self.tickets;
         server.durability.enter(need, &self.client.shared, ticket);
-        self.wait_for(Wait::Durability(DurabilityWait { ticket, deadline, need, outcome }));
+        let wait = DurabilityWait { ticket, deadline, postponed_by: Millis::ZERO, need, outcome };
+        self.wait_for(Wait::Durability(wait));
     }
 
     pub(super) fn stop_waiting(&mut self) {

@@ -18,7 +18,7 @@ fn timeouts_keep_their_length_when_the_clock_is_set_back() {
     ] {
         let mut local = Local::with_settings(Settings {
             min_replicas_to_ack,
-            min_replicas_ack_timeout: timeout,
+            min_replicas_ack_timeout: Some(timeout),
             ..Settings::default()
         });
         local.server.log.set_logging(Logging::On);

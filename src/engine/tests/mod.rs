@@ -252,7 +252,7 @@ fn a_write_is_answered_when_replicas_have_it() {
 fn a_write_that_is_not_acknowledged_in_time_is_an_error() {
     let settings = Settings {
         min_replicas_to_ack: 1,
-        min_replicas_ack_timeout: Millis(1),
+        min_replicas_ack_timeout: Some(Millis(1)),
         ..Settings::default()
     };
     let mut local = Local::with_settings(settings);

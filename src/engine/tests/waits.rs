@@ -151,7 +151,7 @@ fn writer_that_kills_itself_in_the_same_batch_gets_its_reply() {
 fn reply_off_suppresses_noack_errors() {
     let settings = Settings {
         min_replicas_to_ack: 1,
-        min_replicas_ack_timeout: crate::base::Millis(1),
+        min_replicas_ack_timeout: Some(crate::base::Millis(1)),
         ..Settings::default()
     };
     let mut local = Local::with_settings(settings);

@@ -103,6 +103,7 @@ impl Session {
         let durability = &refs.server.durability;
         match wait.next(wakeup, now, refs.settings, durability) {
             Next::Waits => {}
+            Next::Postponed(by) => wait.postpone(by),
             Next::Needs(need) => {
                 durability.leave(self.client.shared.id, wait.ticket);
                 wait.need = need;

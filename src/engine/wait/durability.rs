@@ -19,11 +19,16 @@ use crate::state::Server;
 use crate::state::persistence::aof::Phase;
 use crate::state::replication::durability::{Durability, Requirement};
 
+/// The time after which a wait for busy replicas checks again whether they still are.
+const BUSY_RECHECK: Millis = Millis(100);
+
 /// A connection's wait for its writes to become durable.
 #[derive(Debug)]
 pub(in crate::engine) struct DurabilityWait {
     pub ticket: u64,
     pub deadline: Option<Millis>,
+    /// The time by which busy replicas have postponed the deadline.
+    pub postponed_by: Millis,
     pub need: Requirement,
     pub outcome: Outcome,
 }
@@ -52,6 +57,8 @@ pub(in crate::engine) enum Next {
     Waits,
     /// The wait continues with this new requirement.
     Needs(Requirement),
+    /// The wait continues, and its deadline is later by this time.
+    Postponed(Millis),
     Ends(End),
 }
 
@@ -69,6 +76,8 @@ impl DurabilityWait {
         settings: &Settings,
         durability: &Durability,
     ) -> Next {
+        let is_late = self.deadline.is_some_and(|deadline| deadline <= now);
+        let postponement = is_late.then(|| self.postponement(now, settings, durability)).flatten();
         match wakeup {
             Some(Wakeup::Durable) => Next::Ends(End::Met),
             Some(Wakeup::Unblock(true)) if !self.holds_output() => {
@@ -76,10 +85,31 @@ impl DurabilityWait {
             }
             Some(Wakeup::Unblock(false)) if !self.holds_output() => Next::Ends(End::TimedOut),
             Some(Wakeup::Demoted) => self.demoted(),
-            _ if self.deadline.is_some_and(|deadline| deadline <= now) => Next::Ends(End::TimedOut),
+            _ if is_late && postponement.is_none() => Next::Ends(End::TimedOut),
             Some(Wakeup::Recheck) => self.on_settings_changed(settings, durability),
-            Some(Wakeup::Unblock(_)) | None => Next::Waits,
+            Some(Wakeup::Unblock(_)) | None => postponement.map_or(Next::Waits, Next::Postponed),
         }
+    }
+
+    /// The time to add to a deadline that has passed, if the missing replicas are applying a long
+    /// command. On one server, a write would have waited for that command too.
+    fn postponement(
+        &self,
+        now: Millis,
+        settings: &Settings,
+        durability: &Durability,
+    ) -> Option<Millis> {
+        let applies = self.holds_output()
+            && settings.min_replicas_ack_timeout.is_none()
+            && durability.awaits_busy_replicas(&self.need);
+        let left = settings.gateway_timeout.since(settings.ack_timeout() + self.postponed_by);
+        let overdue = now.since(self.deadline?);
+        (applies && overdue < left).then(|| left.min(overdue + BUSY_RECHECK))
+    }
+
+    pub fn postpone(&mut self, by: Millis) {
+        self.deadline = self.deadline.map(|deadline| deadline + by);
+        self.postponed_by = self.postponed_by + by;
     }
 
     /// Handles this node becoming a replica. No replica will acknowledge its writes any more, but
@@ -180,7 +210,7 @@ pub(in crate::engine) fn deadline_of_writes(
     need: &Requirement,
     now: Millis,
 ) -> Option<Millis> {
-    let timeout = settings.min_replicas_ack_timeout;
+    let timeout = settings.ack_timeout();
     (need.replicas > 0 && timeout > Millis::ZERO).then(|| Millis(now.0.saturating_add(timeout.0)))
 }
 
@@ -192,7 +222,36 @@ mod tests {
     fn wait(outcome: Outcome) -> DurabilityWait {
         let position = WritePosition::in_log(10);
         let need = Requirement { position, replicas: 1, on_disk: true, ..Requirement::default() };
-        DurabilityWait { ticket: 1, deadline: Some(Millis(50)), need, outcome }
+        let deadline = Some(Millis(50));
+        DurabilityWait { ticket: 1, deadline, postponed_by: Millis::ZERO, need, outcome }
+    }
+
+    /// The time at which a wait times out, if one replica is busy until `busy_until`.
+    fn end_of(mut wait: DurabilityWait, settings: &Settings, busy_until: u64) -> u64 {
+        let durability = Durability::new(0);
+        wait.deadline = Some(settings.ack_timeout());
+        loop {
+            let now = wait.deadline.expect("a deadline");
+            durability.set_busy_replicas(usize::from(now.0 < busy_until));
+            let Next::Postponed(by) = wait.next(None, now, settings, &durability) else {
+                return now.0;
+            };
+            wait.postpone(by);
+        }
+    }
+
+    #[test]
+    fn held_reply_waits_for_a_busy_replica_until_the_gateway_timeout() {
+        let held = || wait(Outcome::Release(Replies::default()));
+        let unset = Settings { gateway_timeout: Millis(5050), ..Settings::default() };
+        let ends = [0, 1000, 1001, u64::MAX].map(|busy_until| end_of(held(), &unset, busy_until));
+        assert_eq!(ends, [1000, 1000, 1100, 5050]);
+        let set = Settings { min_replicas_ack_timeout: Some(Millis(1000)), ..unset.clone() };
+        assert_eq!(end_of(held(), &set, u64::MAX), 1000);
+        assert_eq!(end_of(wait(Outcome::Report(Report::Replicas)), &unset, u64::MAX), 1000);
+        let mut needs_two = held();
+        needs_two.need.replicas = 2;
+        assert_eq!(end_of(needs_two, &unset, u64::MAX), 1000, "the other replica is not busy");
     }
 
     /// Compares the wait of WAIT with that of a held reply, before and at the deadline.
@@ -215,6 +274,7 @@ mod tests {
                 |wait: &DurabilityWait, now| match wait.next(wakeup, now, &settings, &durability) {
                     Next::Waits => "waits",
                     Next::Needs(_) => "needs",
+                    Next::Postponed(_) => "postponed",
                     Next::Ends(End::Met) => "met",
                     Next::Ends(End::TimedOut) => "late",
                     Next::Ends(End::Failed(_)) => "failed",

@@ -19,6 +19,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -310,6 +311,7 @@ impl Bus {
         self.report_contents();
         self.report_replication(now);
         self.report_importers();
+        self.exchange_busy_state(now);
         self.step(Input::Tick);
         self.tick_member();
         self.probe();
@@ -419,6 +421,17 @@ impl Bus {
         }
         let offset = if offset_counts { end } else { 0 };
         self.step(Input::Replication { offset, data_age });
+    }
+
+    /// Reports a long command of this replica to the state machine, and a primary's busy replicas
+    /// to the workers.
+    fn exchange_busy_state(&mut self, now: Millis) {
+        let Some(server) = &self.server else { return };
+        server.durability.set_busy_replicas(self.machine.busy_replicas());
+        let since = server.replication.applying_since.load(Ordering::Relaxed);
+        if since != 0 {
+            self.step(Input::Applying(now.since(Millis(since))));
+        }
     }
 
     fn report_buffers(&mut self) {

@@ -28,7 +28,7 @@ impl Wake for Unparker {
 /// Appends a barrier and waits for its commit in `tenure`. Returns false if that takes too long.
 pub(super) fn confirm(server: &Server, tenure: Tenure, timeout: Millis) -> bool {
     let settings = server.settings();
-    let limit = settings.min_replicas_ack_timeout;
+    let limit = settings.ack_timeout();
     let timeout = if limit > Millis::ZERO { timeout.min(limit) } else { timeout }.to_duration();
     let need = Requirement {
         position: WritePosition::in_log(ReadIndex::barrier(server.log.end())),

@@ -38,6 +38,8 @@ pub struct Replication {
     pub writers: WriterQueue,
     /// The number of the primary's commands that were applied in parallel.
     pub applied_in_parallel: AtomicU64,
+    /// The monotonic time since which the link applies a part of the stream, or 0 if it does not.
+    pub applying_since: AtomicU64,
     pub promotions: Promotions,
     pub reads: ReplicaReads,
     pub origin: StreamOrigin,
@@ -52,6 +54,7 @@ impl Replication {
             role: Mutex::new(Role::new(name)),
             writers: WriterQueue::default(),
             applied_in_parallel: AtomicU64::new(0),
+            applying_since: AtomicU64::new(0),
             promotions: Promotions::default(),
             reads: ReplicaReads::default(),
             origin: StreamOrigin::default(),

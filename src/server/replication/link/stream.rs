@@ -126,6 +126,7 @@ impl PrimaryLink {
             let bytes_max =
                 budget.check(&self.server, is_parallel).map_err(LinkError::StreamTooLarge)?;
             let progress = self.run(&mut state, wire, bytes_max);
+            self.server.replication.applying_since.store(0, Ordering::Relaxed);
             let acknowledge = state.session.client.acknowledge.take();
             if let Some(offset) = acknowledge.filter(|_| !is_legacy) {
                 self.server.replication.reads.note();
@@ -244,6 +245,8 @@ impl PrimaryLink {
     ) -> Progress {
         let _replacing = self.server.replacing.lock();
         self.worker.clock.resync();
+        let now = self.worker.clock.monotonic_now();
+        self.server.replication.applying_since.store(now.0, Ordering::Relaxed);
         if state.catch_up.is_behind(self.worker.settings().replica_parallel_apply_lag) {
             let Wire { stream, buffer, .. } = &mut *wire;
             let mut count = 0;

@@ -86,6 +86,8 @@ pub struct Durability {
     /// independently.
     local_on_disk: AtomicU64,
     replicas: Mutex<BTreeMap<u64, Acknowledged>>,
+    /// The number of replicas that report that they are applying a long command.
+    busy_replicas: AtomicUsize,
     read_index: ReadIndex,
     /// The offset that every holder of a read lease has applied, or `u64::MAX` without one.
     covered: AtomicU64,
@@ -111,6 +113,7 @@ impl Durability {
             on_disk: AtomicU64::new(NOTHING),
             local_on_disk: AtomicU64::new(0),
             replicas: Mutex::default(),
+            busy_replicas: AtomicUsize::new(0),
             read_index: ReadIndex::default(),
             covered: AtomicU64::new(u64::MAX),
             first_client_of_tenure: AtomicU64::new(0),
@@ -239,6 +242,17 @@ impl Durability {
             replicas.values().filter(|replica| at(replica) >= offset).count()
         };
         (count(|replica| replica.applied), count(|replica| replica.on_disk))
+    }
+
+    pub fn set_busy_replicas(&self, count: usize) {
+        self.busy_replicas.store(count, Ordering::Relaxed);
+    }
+
+    /// Whether `need` would have its replicas once the busy ones have caught up.
+    #[must_use]
+    pub fn awaits_busy_replicas(&self, need: &Requirement) -> bool {
+        let busy = self.busy_replicas.load(Ordering::Relaxed);
+        busy > 0 && self.replicas_at(need.position.offset).0 + busy >= need.replicas
     }
 
     #[must_use]
