@@ -39,6 +39,9 @@ impl Member {
     }
 
     pub(super) fn on_campaign_request(&mut self, end: u64, is_forced: bool, out: &mut Output) {
+        if self.is_newcomer {
+            return self.withdraw_from_start(out);
+        }
         // Sentinels ask a primary to campaign only if it may have been replaced. So stop reporting
         // it as eligible merely because it led an earlier term.
         self.keeps_leading = false;
@@ -103,6 +106,7 @@ impl Member {
             self.hard_state.voted_term = Some(term);
         }
         self.hard_state.requires_quorum = true;
+        self.is_newcomer = false;
         Candidacy {
             term,
             lists,

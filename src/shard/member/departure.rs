@@ -52,6 +52,7 @@ impl Member {
             self.end_proposed_group();
         }
         self.hard_state.leave(exit);
+        self.is_newcomer = false;
         self.seen.generation = 0;
         self.seen.log_generation = 0;
         self.has_foreign_primary = false;

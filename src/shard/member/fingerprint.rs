@@ -20,6 +20,7 @@ impl Member {
             persisted,
             entry,
             is_intact,
+            is_newcomer,
             state,
             term_end,
             seen,
@@ -51,7 +52,7 @@ impl Member {
             State::Leader(leadership) => leadership.times().for_each(coarsen),
             State::Idle | State::Follower { .. } => {}
         }
-        (me, environment, hard_state, persisted, entry, is_intact, state).hash(hasher);
+        (me, environment, hard_state, persisted, entry, is_intact, is_newcomer, state).hash(hasher);
         (term_end, seen, *backoff_until > now, catch_up, pause, keeps_leading).hash(hasher);
         (upstream, is_barred, is_primary_named, has_pending_transfer, has_foreign_primary)
             .hash(hasher);

@@ -2,7 +2,7 @@
 //! acknowledges, and what it takes from data files and full syncs.
 
 use super::marks::{LogView, Marks};
-use super::{Member, State, Upstream};
+use super::{Member, Output, State, Upstream};
 use crate::base::{NodeId, ReplId};
 use crate::shard::{
     DataFile, Exit, Group, HandshakeReply, HardState, Identity, LogState, MembershipEntry, Stamp,
@@ -184,8 +184,13 @@ impl Member {
     ) -> Result<(), PrimaryRejected> {
         // A returning node joins in any case, so that its next handshake reports its old vote.
         let is_returning = self.hard_state.group.former(group.map(|group| group.id)).is_some();
+        let is_starting = group.is_some_and(|it| !it.is_active) && self.environment.is_cluster;
+        let was_electable = !self.hard_state.requires_quorum && self.upstream == Upstream::Linked;
+        let is_same_group = self.hard_state.group.current == group;
         if is_returning || Some(term) >= self.hard_state.voted_term {
+            let stays_new = self.is_newcomer && is_same_group;
             self.join(group);
+            self.is_newcomer = is_starting && !is_returning && (was_electable || stays_new);
         }
         if Some(term) < self.hard_state.voted_term || self.pause.holds(term, self.now) {
             return Err(PrimaryRejected::StaleTerm);
@@ -271,11 +276,24 @@ impl Member {
     }
 
     /// Marks a recovering member as intact once it has reached the offset that its primary named in
-    /// the handshake.
+    /// the handshake. A newcomer has lost nothing, so it needs only an entry of that primary's
+    /// term.
     pub(super) fn recover(&mut self, end: u64) {
-        if let State::Follower { goal, .. } = self.state {
-            self.is_intact |= end >= goal && self.entry.is_some();
+        let (State::Follower { term, goal }, Some(entry)) = (&self.state, &self.entry) else {
+            return;
+        };
+        if end >= *goal || self.is_newcomer && entry.term == *term {
+            self.is_intact = true;
+            self.is_newcomer = false;
         }
+    }
+
+    /// Undoes a newcomer's handshake, so that the cluster can elect it as before. The guarantee has
+    /// not started, because its leader waits for every electable replica.
+    pub(super) fn withdraw_from_start(&mut self, out: &mut Output) {
+        tracing::info!("the durability guarantee has not started, so this replica needs no votes");
+        self.stop(out);
+        self.exit_group(Exit::Ended);
     }
 }
 
@@ -391,6 +409,7 @@ impl Member {
     /// Gives up the log position, in memory and in the data file.
     pub(super) fn forget_log(&mut self) {
         self.begin_full_sync();
+        self.is_newcomer = false;
         self.marks.disown_data_file();
     }
 

@@ -99,6 +99,10 @@ pub struct Member {
     /// Whether the node is intact: it has everything that it ever acknowledged. It then has an
     /// `entry`.
     is_intact: bool,
+    /// This replica has joined a starting guarantee in this process, and has no entry of its
+    /// leader's term yet. So it has acknowledged nothing in the group. It needed no shard votes
+    /// before.
+    is_newcomer: bool,
     /// The member's role. The term of a candidate or leader names this node. A leader is intact,
     /// has voted in its term and in no later one, and its `entry` is of that term.
     state: State,
@@ -158,6 +162,7 @@ impl Member {
             persisted,
             entry: None,
             is_intact: false,
+            is_newcomer: false,
             state: State::Idle,
             term_end: None,
             backoff_until: Millis::ZERO,
@@ -291,6 +296,7 @@ impl Member {
         let HardState { voted_term, requires_quorum, mark, group } = &self.hard_state;
         assert!(*requires_quorum || group.current.is_none() && mark.is_none(), "{self:?}");
         assert!(!self.is_intact || self.entry.is_some(), "{self:?}");
+        assert!(!self.is_newcomer || *requires_quorum, "{self:?}");
         assert!(!self.has_foreign_primary || group.active().is_some(), "{self:?}");
         match &self.state {
             State::Idle => {}

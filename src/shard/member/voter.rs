@@ -177,6 +177,7 @@ impl Member {
     fn is_unbound(&self) -> bool {
         let is_proposed = self.hard_state.group.current.is_some_and(|group| !group.is_active);
         !self.hard_state.requires_quorum
+            || self.is_newcomer
             || is_proposed && self.entry.as_ref().is_some_and(|entry| entry.lists.is_off())
     }
 

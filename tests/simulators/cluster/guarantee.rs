@@ -106,6 +106,32 @@ fn a_replica_that_missed_the_start_of_the_guarantee_does_not_break_it() {
     for_each_seed(begin_without_a_replica);
 }
 
+/// The guarantee starts, and the primary loses its data once a replica has joined its first term.
+fn lose_primary_as_the_guarantee_starts(seed: u64) {
+    let mut world = World::keeping_data(seed, Shape { primaries: 3, replicas_each: 1 }, 1);
+    world.settings.deployment.acks = 0;
+    (0..world.nodes.len()).for_each(|node| world.set_wanted(node, 0));
+    world.create_cluster();
+    world.run(SECOND);
+    let (primary, replica) = (0, 3);
+    world.set_wanted(replica, 1);
+    world.run(SECOND);
+    world.set_wanted(primary, 1);
+    let end = world.now + Millis::from_secs(10);
+    while !world.stored(replica).member.requires_quorum() {
+        assert!(world.run_event(end), "the guarantee does not start");
+    }
+    world.crash(primary);
+    world.run_until("the replica has taken over", Millis::from_secs(15), |world| {
+        world.machine(replica).table().me().is_voter()
+    });
+}
+
+#[test]
+fn a_replica_without_the_first_membership_entry_replaces_its_primary() {
+    for_each_seed(lose_primary_as_the_guarantee_starts);
+}
+
 /// Node 0 meets the other primaries, gains node 3 as a member, and is then lost. If it meets them
 /// first, a partition keeps its gossip from them.
 fn lose_primary_of_a_new_cluster(seed: u64, meets_first: bool) {

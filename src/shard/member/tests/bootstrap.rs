@@ -51,6 +51,44 @@ fn guarantee_waits_while_a_replica_is_electable_without_shard_votes() {
     assert_eq!([guarantee(&world, P), guarantee(&world, A)], ["kept"; 2]);
 }
 
+/// B has made the handshake of the guarantee's first term, and has nothing of that term.
+fn shard_with_newcomer() -> World {
+    let mut world = shard_without_guarantee();
+    for node in &mut world.nodes {
+        node.member.environment.is_cluster = true;
+        node.member.environment.allows_group = true;
+    }
+    assert!(world.link(B, P));
+    world.pull(B, ALL);
+    follow(&mut world, &[A]);
+    assert!(world.link(B, P));
+    assert_eq!(world.nodes[B].member.eligibility(), LeaderEligibility::Ineligible);
+    world
+}
+
+#[test]
+fn replica_without_the_first_entry_stays_electable_unless_it_has_restarted() {
+    for (restarts, expected) in
+        [(false, LeaderEligibility::Unrestricted), (true, LeaderEligibility::Ineligible)]
+    {
+        let mut world = shard_with_newcomer();
+        if restarts {
+            world.restart(B, 0);
+        }
+        world.step(B, Input::Campaign { is_forced: false });
+        assert_eq!(world.nodes[B].member.eligibility(), expected);
+    }
+}
+
+#[test]
+fn replica_with_the_first_entry_is_intact_and_needs_votes_before_it_has_caught_up() {
+    let mut world = shard_with_newcomer();
+    world.pull(B, 1);
+    assert!(world.nodes[B].member.is_intact);
+    world.step(B, Input::Campaign { is_forced: false });
+    assert_eq!(world.nodes[B].member.eligibility(), LeaderEligibility::Ineligible);
+}
+
 #[test]
 fn a_replica_that_is_forgotten_is_not_waited_for() {
     let mut world = shard_without_guarantee();

@@ -256,7 +256,7 @@ impl World {
     }
 
     /// Sets `min-replicas-to-ack` in a node's configuration file, and in its process if it runs.
-    pub(super) fn set_wanted(&mut self, node: usize, wanted: usize) {
+    pub fn set_wanted(&mut self, node: usize, wanted: usize) {
         let before = std::mem::replace(&mut self.store(node).wanted, wanted);
         self.nodes[node].settings.deployment.acks = wanted as u32;
         if before != wanted && self.is_up(node) {
