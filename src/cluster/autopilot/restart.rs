@@ -75,7 +75,7 @@ impl<'a> LostQuorum<'a> {
     }
 
     /// The latest generation in which a node has voted. That node follows no earlier leader, so a
-    /// restart that has begun must be finished.
+    /// restart that has begun must be finished, unless the other nodes can commit without it.
     fn generation(&self) -> u64 {
         self.voters.iter().map(Voter::generation).max().unwrap_or(0)
     }
@@ -84,7 +84,11 @@ impl<'a> LostQuorum<'a> {
     fn has_leader(&self) -> bool {
         let is_current =
             |it: &Voter<'_>| it.state.group.is_none() || it.generation() == self.generation();
-        self.voters.iter().any(|it| it.state.is_elected && is_current(it))
+        let can_commit = |leader: &Voter<'_>| {
+            let may_follow = |it: &&Voter<'_>| it.generation() <= leader.generation();
+            self.voters.iter().filter(may_follow).count() > leader.state.needed
+        };
+        self.voters.iter().any(|it| it.state.is_elected && (is_current(it) || can_commit(it)))
     }
 
     fn intact(&self) -> impl Iterator<Item = &Voter<'a>> {
@@ -97,7 +101,7 @@ impl<'a> LostQuorum<'a> {
         latest.is_some_and(|Membership { log_term, listed, needed, .. }| {
             let votes = self.intact().filter(|voter| listed.contains(&voter.node.me.id)).count();
             let quorum = ShardQuorum { members: listed.len(), acks: *needed };
-            log_term.is_some_and(|term| term.generation >= self.generation())
+            log_term.is_some_and(|term| term.generation >= self.generation() || votes > *needed)
                 && (listed.is_empty() || votes >= quorum.to_elect())
         })
     }

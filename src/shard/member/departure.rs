@@ -276,6 +276,24 @@ impl Member {
         }
     }
 
+    /// On a leader: declares a member lost that has voted in a later generation and has no data, as
+    /// after an empty restart that was not finished. It can neither follow this leader nor vote for
+    /// it, so it can return only after a generation without it.
+    ///
+    /// The members that replicate in this term must be a write quorum. They are then part of every
+    /// election quorum, so no later generation has begun.
+    pub(super) fn replace_if_spare(&mut self, id: NodeId) {
+        let (State::Leader(leadership), Some(entry)) = (&self.state, &self.entry) else { return };
+        let mut absent = entry.lists.members();
+        absent.retain(|it| {
+            let follows = self.links.has_caught_up(*it) && !leadership.voted_ahead.contains_key(it);
+            *it != self.me && !follows
+        });
+        if entry.lists.can_commit_without(&absent) {
+            self.declare_lost(id);
+        }
+    }
+
     /// Drops the declarations of nodes that are no longer members. They may join again.
     pub(super) fn prune_lost(&mut self) {
         if let Some(entry) = self.entry.as_ref().filter(|_| !self.hard_state.group.lost.is_empty())

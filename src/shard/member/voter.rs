@@ -380,6 +380,9 @@ impl Member {
             leadership.stale_since.get_or_insert(self.now);
         } else {
             leadership.voted_ahead.insert(from, rejection.is_intact);
+            if !rejection.is_intact {
+                self.replace_if_spare(from);
+            }
         }
     }
 }

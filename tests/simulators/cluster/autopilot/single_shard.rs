@@ -278,6 +278,26 @@ fn absent_member_that_returns_within_two_node_timeouts_saves_the_keys() {
 }
 
 #[test]
+fn restart_that_has_begun_ends_if_the_other_nodes_take_writes_again() {
+    let (mut fleet, primary, replicas) = formed(2);
+    isolate(&mut fleet, &[primary]);
+    replicas.iter().for_each(|node| restart(&mut fleet, *node));
+    within(&mut fleet, 18_000, "the first vote", |it| taken(it, "DiscardData") == 1);
+    let has_voted =
+        |it: &&usize| fleet.world.stored(**it).member.final_hard_state().generation() > 0;
+    let candidate = *replicas.iter().find(has_voted).expect("a candidate");
+    fleet.world.pause(candidate, Millis(4000));
+    fleet.world.network.heal_partition();
+    within(&mut fleet, 4000, "a replica with the keys", |it| {
+        replicas.iter().any(|node| *node != candidate && has_keys(it, *node))
+    });
+    fleet.run(Millis(4000));
+    assert!(fleet.settle());
+    assert_eq!(taken(&fleet, "DiscardData"), 1);
+    assert!(fleet.present().into_iter().all(|node| has_keys(&fleet, node)));
+}
+
+#[test]
 fn majority_does_not_restart_while_the_absent_members_could_commit() {
     let (mut fleet, primary, replicas) = formed(4);
     isolate(&mut fleet, &[primary, replicas[0]]);

@@ -379,6 +379,9 @@ impl Fleet {
         polled: &[Polled],
     ) -> Result<(), String> {
         self.check_step(node, step, polled);
+        if let Step::DiscardData { term, .. } = step {
+            self.check_discard(node, *term);
+        }
         let reply = self.world.submit(node, &step.command().expect("a valid step"));
         self.check_departure(node);
         match step {

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use protocols::base::NodeId;
+use protocols::shard::Term;
 
 use super::Fleet;
 use crate::shared::Deployment;
@@ -33,6 +34,32 @@ impl Fleet {
         self.world.plane.clients.history.empty();
         // An old primary that is cut off may still serve reads.
         self.world.tally.losses_accepted += 1;
+    }
+
+    /// Fails if a vote for an empty restart costs a working shard its leader or its write quorum.
+    pub(super) fn check_discard(&self, node: usize, term: Term) {
+        let world = &self.world;
+        let is_linked = |it: &usize, leader: usize| {
+            let store = world.stored(*it);
+            store.upstream == Some(leader)
+                && store.must_be_intact
+                && store.link.iter().any(|link| link.is_up())
+                && world.network.can_pass(*it, leader)
+                && world.network.can_pass(leader, *it)
+        };
+        let leads = |it: &usize| {
+            let own = world.stored(*it).member.leader_term();
+            world.is_awake(*it) && own.is_some_and(|own| own.generation < term.generation)
+        };
+        for leader in world.running().into_iter().filter(leads) {
+            let mut quorum = world.running();
+            quorum.retain(|it| is_linked(it, leader));
+            let needed = self.setup.acks as usize;
+            let is_needed = node == leader || (quorum.contains(&node) && quorum.len() == needed);
+            if quorum.len() >= needed && is_needed {
+                self.fail(&format!("node {node} discards the keys of a shard that takes writes"));
+            }
+        }
     }
 
     fn is_old_leader(&self, node: usize, ends: &BTreeMap<Option<u64>, u64>) -> bool {
