@@ -121,6 +121,9 @@ impl Candidacy {
         if !is_manual && cx.is_guarantee_off() && check_own_data(cx).is_err() {
             return false;
         }
+        if !is_manual && lease_grant::binds_member(cx) {
+            return false;
+        }
         match (self.since, self.deadline) {
             (_, Some(until)) if cx.now < until => return false,
             (_, Some(_)) => self.schedule_retry(cx),

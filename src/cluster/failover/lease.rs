@@ -18,6 +18,9 @@
 //! which those of replicas count too. The autopilot's takeover then needs a confirmation as well,
 //! and more than half of all nodes can give either one.
 //!
+//! The only primary of a cluster has no other voters. With `min-replicas-to-ack`, its members could
+//! replace it, so they grant its lease.
+//!
 //! After a lease has expired, PONGs alone do not prove that no failover happened. But an election
 //! raises the current epoch on a majority. So if a majority answers and none of them has a newer
 //! epoch, there was no election. Otherwise this node waits until its replicas have answered, or
@@ -156,8 +159,9 @@ impl Lease {
     /// Starts the lease after this node has announced its takeover. The votes, if there were any,
     /// may already be too old to count as lease grants.
     pub fn start(&mut self, cx: &mut Context, bus: &mut Bus) {
-        if cx.settings.deployment.gives_up_shards()
-            && !self.unconfirmed.is_some_and(|it| it.is_elected)
+        let is_elected = self.unconfirmed.is_some_and(|it| it.is_elected);
+        if lease_grant::is_granted_by_members(cx)
+            || (cx.settings.deployment.gives_up_shards() && !is_elected)
         {
             // Without an election, only new grants show that a majority knows the claim.
             *self = Lease { unconfirmed: self.unconfirmed, ..Lease::endless() };
@@ -221,8 +225,7 @@ impl Lease {
                 self.ping_after_expiry(cx, bus);
                 return;
             }
-            let how = if self.was_granted { "renewed" } else { "acquired" };
-            info!(after_ms = cx.now.since(expired.since).0, "lease {how}: writes resumed");
+            self.log_renewal(cx);
             self.expired = None;
         }
         let quorum = quorum.limited_to(GRANTS_NEEDED_MAX);
@@ -241,24 +244,27 @@ impl Lease {
         }
     }
 
-    /// The only primary needs no grants while it runs, because it notices when its replicas fall
-    /// silent. But they may have replaced it during a stall, so its lease ends unless it is
-    /// renewed.
+    /// The only primary needs grants from so many members that the others could not replace it.
     fn renew_as_only_primary(&mut self, cx: &mut Context, bus: &mut Bus) {
-        if let Some(expired) = self.expired {
-            let has_confirmed = |node: &Node| {
-                node.primary == Some(cx.my_id()) && node.gossip.lease_granted_at >= expired.since
-            };
-            let is_in_doubt = quorum::may_be_replaced(cx, |it| !it.is_me() && !has_confirmed(it));
+        let granted_at = quorum::granted_by_members_at(cx);
+        let until = granted_at.map_or(Millis::MAX, |at| at + cx.settings.lease_duration());
+        if self.is_expired() {
             cx.refresh_state();
-            if is_in_doubt {
-                return self.ping_after_expiry(cx, bus);
-            }
         }
-        self.make_endless(cx);
-        if quorum::may_be_replaced(cx, |node| !node.is_me()) {
-            self.until = cx.now + cx.settings.lease_duration();
-            self.was_granted = true;
+        if until > cx.now {
+            self.log_renewal(cx);
+            self.make_endless(cx);
+            self.was_granted = granted_at.is_some();
+        }
+        self.until = until;
+        self.ping_after_expiry(cx, bus);
+        ping_members(cx, bus);
+    }
+
+    fn log_renewal(&self, cx: &Context) {
+        if let Some(expired) = self.expired {
+            let how = if self.was_granted { "renewed" } else { "acquired" };
+            info!(after_ms = cx.now.since(expired.since).0, "lease {how}: writes resumed");
         }
     }
 
@@ -290,7 +296,8 @@ impl Lease {
         let counts =
             |node: &Node| cx.settings.deployment.needs_node_majority() && !node.is_handshake();
         let knows = |node: &&Node| {
-            !node.is_me() && (node.is_voter() || node.primary == Some(me) || counts(node))
+            let is_in_shard = node.primary == Some(me) || is_granting_member(cx, node);
+            !node.is_me() && (node.is_voter() || is_in_shard || counts(node))
         };
         let is_asked = |node: &Node| {
             let is_enough = node.gossip.unanswered.len() == UNANSWERED_MAX;
@@ -354,6 +361,24 @@ fn may_renew_expired(
         }
     };
     is_informed || cx.now.since(expired.since) >= cx.settings.rejoin_delay()
+}
+
+fn is_granting_member(cx: &Context, node: &Node) -> bool {
+    cx.is_shard_member(node.id) && lease_grant::is_granted_by_members(cx)
+}
+
+/// Pings the members whose grants are a quarter of the node timeout old. So their answers may be
+/// late by more than half of it. A member that has just denied a grant is left to the next cron.
+fn ping_members(cx: &mut Context, bus: &mut Bus) {
+    let interval = Millis(cx.settings.half_timeout().0 / 2);
+    let is_due = |node: &&Node| {
+        can_be_pinged(node)
+            && is_granting_member(cx, node)
+            && cx.now.since(node.gossip.lease_granted_at) > interval
+            && cx.now.since(node.gossip.pong_received) >= CRON_PERIOD
+    };
+    let due: Vec<NodeId> = cx.table.iter().filter(is_due).map(|node| node.id).collect();
+    due.into_iter().for_each(|id| bus.ping(cx, id));
 }
 
 /// Pings up to `wanted` voters. Regular pings may not renew the lease, since gossip replaces

@@ -74,6 +74,20 @@ pub(super) fn may_be_replaced(cx: &Context, is_away: impl Fn(&Node) -> bool) -> 
     Cluster { rule, shards, spares: Vec::new() }.may_be_replaced(0)
 }
 
+/// On the only primary: the latest time such that the members that granted no lease for a request
+/// sent at or after it could not replace this node. `None` if no members could.
+pub(super) fn granted_by_members_at(cx: &Context) -> Option<Millis> {
+    if !may_be_replaced(cx, |node| !node.is_me()) {
+        return None;
+    }
+    let members = cx.table.iter().filter(|node| !node.is_me() && cx.is_shard_member(node.id));
+    let suffices =
+        |at: &Millis| !may_be_replaced(cx, |it| !it.is_me() && it.gossip.lease_granted_at < *at);
+    Some(
+        members.map(|node| node.gossip.lease_granted_at).filter(suffices).max().unwrap_or_default(),
+    )
+}
+
 /// Whether this node applies the fence, and no primary is known to lack it. Only then can most
 /// nodes stand in for most primaries.
 pub(super) fn are_primaries_fenced(cx: &Context) -> bool {

@@ -6,6 +6,7 @@
 //! not count that PONG as a grant.
 
 use super::KEY;
+use super::failure::has_announced_own_failure;
 use super::send::gossip_entry;
 use crate::base::{Millis, NodeId};
 use crate::cluster::context::Context;
@@ -18,12 +19,30 @@ pub fn is_leased_to_other(cx: &Context, owner: &Node, claimant: NodeId) -> bool 
     other.is_some_and(|grant| cx.now.since(grant.at) < cx.settings.lease_duration())
 }
 
+/// Whether the cluster has one shard, whose members grant the primary's lease.
+pub fn is_granted_by_members(cx: &Context) -> bool {
+    cx.table.size() == 1 && !cx.is_guarantee_off()
+}
+
+/// Whether this member must not help to replace the only primary, unless the failover is forced. A
+/// primary that has announced its own FAIL does not rely on a lease.
+pub fn binds_member(cx: &Context) -> bool {
+    let has_lease = |primary: &Node| {
+        is_leased_to_other(cx, primary, cx.my_id()) && !has_announced_own_failure(cx, primary)
+    };
+    // A shard without slots replaces its own primary whatever the other shard's lease is.
+    let is_own = |node: &&Node| node.is_voter() && !node.is_me() && cx.is_shard_member(node.id);
+    is_granted_by_members(cx) && cx.table.iter().filter(is_own).any(has_lease)
+}
+
 /// Whether a PONG to `node` may count as a lease grant.
 pub(super) fn grants_lease_to(cx: &Context, node: &Node) -> bool {
     if node.has(NodeFlags::FAIL) {
         return false;
     }
-    let is_eligible = node.is_voter() && !is_leased_to_other(cx, node, node.id);
+    // A winner of the shard votes has waited for the previous lease already, or was forced.
+    let is_free = is_granted_by_members(cx) || !is_leased_to_other(cx, node, node.id);
+    let is_eligible = node.is_voter() && is_free;
     !node.gossip.claims_slots || (is_eligible && !cx.is_unconfirmed())
 }
 

@@ -5,6 +5,7 @@ use tracing::warn;
 use super::Machine;
 use crate::base::{Millis, NodeId};
 use crate::cluster::failover::ShardFailover;
+use crate::cluster::gossip::lease_grant;
 use crate::cluster::io::{Action, Input};
 use crate::cluster::link::LinkId;
 use crate::cluster::shard_bridge::{leaving, messages};
@@ -119,13 +120,17 @@ impl Machine {
         let Some(node) = node.filter(|node| messages::admits(&self.cx, node, &message)) else {
             return;
         };
-        let from = node.id;
+        let (from, is_from_owner) = (node.id, node.is_voter());
         if messages::shows_missed_slots(&self.cx, node, &message) {
             self.follow_leader(from);
         }
         let is_unforced_request =
             matches!(message.kind, shard::MessageKind::RequestVote { is_forced: false, .. });
         if is_unforced_request && self.cx.table.me().primary != Some(from) {
+            // Even a rejection could end in a forced failover, by a leadership transfer.
+            if lease_grant::binds_member(&self.cx) && !is_from_owner {
+                return;
+            }
             ShardFailover::on_vote_request(&mut self.cx);
         }
         self.cx.send_to_member(shard::Input::Received { from, message });

@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 
 use protocols::base::{Millis, Rng};
+use protocols::cluster::Admin;
+use protocols::cluster::admin::Failover;
 use protocols::cluster::autopilot::{Shape, State, Step};
 use protocols::shard::Term;
 
@@ -208,6 +210,56 @@ fn formed(replicas: u16) -> (Fleet, usize, Vec<usize>) {
     let primary = fleet.owners()[0];
     let replicas = fleet.world.replicas_of(primary);
     (fleet, primary, replicas)
+}
+
+/// A shard under writes, with the node timeout of `profile cache` and the checker of leases.
+fn with_checked_leases(seed: u64, rng: &mut Rng) -> (Fleet, usize, Vec<usize>) {
+    seeds::log_if_wanted();
+    let (acks, replicas) = pick(rng, &SHAPES);
+    let mut fleet = Fleet::new(seed, Setup { acks, ..SINGLE_SHARD }, Shape { shards: 1, replicas });
+    fleet.use_cache_timeout();
+    fleet.add_missing();
+    script::fill(&mut fleet);
+    fleet.world.plane.clients.rate = 0.3;
+    fleet.run(up_to(rng, Millis(2000)));
+    let primary = fleet.owners()[0];
+    let replicas = fleet.world.replicas_of(primary);
+    (fleet, primary, replicas)
+}
+
+/// The primary loses one direction or one replica first, so the nodes' timeouts start far apart.
+#[test]
+fn replaced_primary_has_no_lease_while_its_successor_has_one() {
+    seeds::run_up_to(SEEDS, "", |seed| {
+        let mut rng = Rng::from_seed(seed ^ 0x1ea5e);
+        let (mut fleet, primary, replicas) = with_checked_leases(seed, &mut rng);
+        let count = fleet.world.nodes.len();
+        match rng.chance(0.5) {
+            true => fleet.world.network.partition(count, &[primary].into(), true),
+            false => fleet.world.network.cut_pair(primary, pick(&mut rng, &replicas)),
+        }
+        fleet.run(up_to(&mut rng, Millis(3500)));
+        isolate(&mut fleet, &[primary]);
+        within(&mut fleet, 10_000, "a successor", |it| serving(it).iter().any(|at| *at != primary));
+        fleet.run(Millis(2000));
+    });
+}
+
+#[test]
+fn neither_a_forced_failover_nor_a_restarted_primary_waits_for_the_lease() {
+    for is_forced in [true, false] {
+        let (mut fleet, primary, replicas) = with_checked_leases(1, &mut Rng::from_seed(2));
+        fleet.checks_leases = false;
+        fleet.world.plane.clients.rate = 0.0;
+        fleet.run(Millis(500));
+        if is_forced {
+            isolate(&mut fleet, &[primary]);
+            drop(fleet.world.submit(replicas[0], &Admin::Failover(Failover::Takeover)));
+        } else {
+            restart(&mut fleet, primary);
+        }
+        within(&mut fleet, 1200, "a successor", |it| serving(it).iter().any(|at| *at != primary));
+    }
 }
 
 fn await_restart(fleet: &mut Fleet) {
