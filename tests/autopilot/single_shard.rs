@@ -168,6 +168,26 @@ fn cache_grows_into_three_shards_and_keeps_its_keys() {
 
 #[test]
 #[ignore = "slow"]
+fn stopping_node_waits_for_a_sync_that_outlasts_the_shutdown_timeout() {
+    for stops_primary in [true, false] {
+        let (mut fleet, [primary, replica, restarted]) = filled("");
+        let stopping = if stops_primary { primary } else { replica };
+        let pairs: String = (0..100).map(|it| format!(" key:{it} v")).collect();
+        fleet.client().check(&format!("MSET{pairs} => +OK"));
+        fleet.nodes[primary].client().check("CONFIG SET rdb-key-save-delay 40000 => +OK");
+        kill_and_start(&mut fleet, &[restarted]);
+        let mut admin = fleet.nodes[stopping].client();
+        admin.check("CONFIG SET shutdown-timeout 2 => +OK");
+        let info = || fleet.nodes[restarted].client().run("INFO replication").text();
+        eventually("the sync runs", || info().contains("master_sync_in_progress:1"));
+        admin.send(b"SHUTDOWN FAILOVER\r\n").expect("sent");
+        eventually("the node exits", || fleet.nodes[stopping].has_exited());
+        assert!(has_keys(&fleet.nodes[restarted]), "the sync was not awaited");
+    }
+}
+
+#[test]
+#[ignore = "slow"]
 fn replica_that_has_missed_a_revocation_gives_that_user_no_new_value() {
     let (fleet, [primary, _, replica]) = filled("");
     let (primary, replica) = (&fleet.nodes[primary], &fleet.nodes[replica]);

@@ -76,9 +76,12 @@ and `maxmemory` in bytes.
   {{- $sizes := dict "percent" $cluster.backlogPercent "maxmemory" $cluster.maxmemory }}
   {{- $_ := set $cluster.config "repl-backlog-size" (include "redpoll.backlogSize" $sizes) }}
 {{- end }}
+{{- /* A full sync copies about 100 MB a second, and shutdown-timeout gets half of the period. */}}
+{{- $grace := toString .Values.terminationGracePeriodSeconds | default (add 60 (div $cluster.maxmemory 50000000)) | int }}
+{{- $_ := set $cluster "graceSeconds" $grace }}
 {{- if not (hasKey $cluster.config "shutdown-timeout") }}
   {{- /* A shutdown waits twice, for a failover and for lagging replicas, and needs ten more seconds. */}}
-  {{- $seconds := sub (int .Values.terminationGracePeriodSeconds) (add .Values.preStopSeconds 10) }}
+  {{- $seconds := sub $grace (add .Values.preStopSeconds 10) }}
   {{- $_ := set $cluster.config "shutdown-timeout" (div $seconds 2 | max 1 | toString) }}
 {{- end }}
 {{- set $cluster "nodes" (mul $cluster.shards (add1 $cluster.replicasPerShard)) | toYaml }}

@@ -36,7 +36,7 @@ spec:
     spec:
       {{- include "redpoll.podFields" . | nindent 6 }}
       automountServiceAccountToken: {{ (.Values.serviceAccount).automountToken | default false }}
-      terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
+      terminationGracePeriodSeconds: {{ $cluster.graceSeconds }}
       {{- with .Values.priorityClassName }}
       priorityClassName: {{ quote . }}
       {{- end }}

@@ -6,6 +6,7 @@
 //!
 //! Under the autopilot, a node also waits for its shard's missing nodes, which a supervisor is
 //! about to restart: a primary until it has a successor, and a replica while its shard needs it.
+//! Any node waits for a full sync without which its shard would have too few copies.
 //!
 //! A redpoll replica is asked by an MFSTART frame, which other servers ignore if it comes from
 //! their primary. A Valkey replica is asked by a command in the replication stream.
@@ -18,10 +19,13 @@ use tracing::{info, warn};
 use crate::base::{Millis, NodeId};
 use crate::cluster::context::Context;
 use crate::cluster::frame::NodeFlags;
+use crate::cluster::gossip::busy;
 use crate::cluster::topology::Node;
 
 /// The time for one attempt: slightly more than the default `cluster-manual-failover-timeout`.
 const ATTEMPT: Millis = Millis(5_300);
+/// The longest wait for a full sync. systemd ends a reboot by force after half an hour.
+const SYNC_WAIT_MAX: Millis = Millis::from_secs(25 * 60);
 /// The drain ends when no client has been redirected for this long.
 const DRAIN_QUIET: Millis = Millis(500);
 /// The longest drain. A client that does not follow redirects must not keep the process alive.
@@ -47,8 +51,10 @@ pub struct Observation {
     pub is_linked: bool,
     /// This replica has data of a shard with slots.
     pub has_copy: bool,
-    /// Without this replica, too few reachable nodes are left for its shard to accept writes.
+    /// Without this node, too few reachable nodes have the data for its shard to accept writes.
     pub completes_shard: bool,
+    /// Another node of the shard is in a full sync that makes progress.
+    pub has_syncing_node: bool,
     /// This node's replicas that are reachable and allowed to fail over.
     pub successors: Vec<NodeId>,
     /// The nodes with `cluster-replica-no-failover`.
@@ -90,28 +96,83 @@ enum Phase {
     },
 }
 
+/// The wait for a full sync that the shard needs. Only the first one counts, because a replica may
+/// start again and again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum SyncWait {
+    Possible,
+    Running,
+    Over,
+}
+
 /// The state machine of one handover, without I/O.
 #[derive(Clone, Debug)]
 pub struct Handover {
     /// No retry starts after this time. The first attempt still may.
     deadline: Millis,
+    /// The time that remains after a full sync.
+    timeout: Millis,
+    /// No full sync postpones the deadline beyond this time.
+    limit: Millis,
+    sync_wait: SyncWait,
     phase: Phase,
     attempts: BTreeMap<NodeId, u32>,
 }
 
 impl Handover {
     #[must_use]
-    pub fn new(deadline: Millis) -> Handover {
-        Handover { deadline, phase: Phase::Choosing, attempts: BTreeMap::new() }
+    pub fn new(now: Millis, timeout: Millis) -> Handover {
+        let deadline = now + timeout;
+        Handover {
+            deadline,
+            timeout,
+            limit: deadline,
+            sync_wait: SyncWait::Possible,
+            phase: Phase::Choosing,
+            attempts: BTreeMap::new(),
+        }
     }
 
     /// The wait of a replica, until its stop costs its shard neither data nor writes.
     #[must_use]
-    pub fn of_replica(deadline: Millis) -> Handover {
-        Handover { phase: Phase::Staying, ..Handover::new(deadline) }
+    pub fn of_replica(now: Millis, timeout: Millis) -> Handover {
+        Handover { phase: Phase::Staying, ..Handover::new(now, timeout) }
+    }
+
+    /// Lets a full sync that the shard needs last longer than the timeout.
+    #[must_use]
+    pub fn outlasting_sync(self) -> Handover {
+        Handover { limit: self.deadline + SYNC_WAIT_MAX, ..self }
+    }
+
+    #[must_use]
+    pub fn deadline(&self) -> Millis {
+        self.deadline
+    }
+
+    /// Whether the node still waits for a full sync. That postpones the deadline.
+    fn awaits_sync(&mut self, now: Millis, seen: &Observation) -> bool {
+        let is_needed = seen.has_syncing_node
+            && seen.completes_shard
+            && (seen.serves_slots || seen.has_copy)
+            && matches!(self.phase, Phase::Staying | Phase::Choosing)
+            && now < self.deadline;
+        match (self.sync_wait, is_needed) {
+            (SyncWait::Possible, true) => {
+                info!("waiting for a replica's full sync before shutting down");
+                self.sync_wait = SyncWait::Running;
+            }
+            (SyncWait::Running, true) => self.deadline = (now + self.timeout).min(self.limit),
+            (SyncWait::Running, false) => self.sync_wait = SyncWait::Over,
+            (SyncWait::Possible | SyncWait::Over, _) => {}
+        }
+        self.sync_wait == SyncWait::Running
     }
 
     pub fn step(&mut self, now: Millis, seen: &Observation) -> Step {
+        if self.awaits_sync(now, seen) {
+            return Step::Wait;
+        }
         // A replica that has won announces its role at once, and its slots only after a save.
         let has_won = seen.primaries.iter().any(|id| self.attempts.contains_key(id));
         match &mut self.phase {
@@ -202,11 +263,16 @@ pub fn observe(cx: &Context) -> Observation {
     let me = cx.table.me();
     let primary = cx.table.primary_of(cx.table.me());
     let shard = cx.table.replicas_of(primary.id).chain([primary]);
-    let reached =
-        shard.filter(|it| it.gossip.outbound.is_some() && !it.has(NodeFlags::FAILING)).count();
+    let is_reached = |it: &&Node| it.gossip.outbound.is_some() && !it.has(NodeFlags::FAILING);
+    let reached: Vec<&Node> = shard.filter(is_reached).collect();
+    let has_data = |it: &Node| {
+        it.is_primary() || (it.gossip.replication_offset > 0 && !busy::is_syncing(cx, it))
+    };
+    let copies = reached.iter().filter(|it| has_data(it)).count();
     Observation {
         has_copy: me.is_replica() && me.gossip.replication_offset > 0 && primary.slot_count > 0,
-        completes_shard: reached <= cx.settings.deployment.acks as usize,
+        completes_shard: copies <= cx.settings.deployment.acks as usize,
+        has_syncing_node: reached.iter().any(|it| busy::is_syncing(cx, it)),
         successors: able.map(|node| node.id).collect(),
         unwilling: flagged(NodeFlags::NOFAILOVER).map(|node| node.id).collect(),
         primaries: primaries.map(|node| node.id).collect(),
@@ -232,13 +298,13 @@ mod tests {
     }
 
     fn first_step(deadline: u64, seen: &Observation) -> Step {
-        Handover::new(Millis(deadline)).step(Millis::ZERO, seen)
+        Handover::new(Millis::ZERO, Millis(deadline)).step(Millis::ZERO, seen)
     }
 
     #[test]
     fn replicas_are_asked_in_turn_until_the_deadline() {
         let seen = primary(&[link("a", 1), link("b", 2)]);
-        let mut handover = Handover::new(Millis(10_000));
+        let mut handover = Handover::new(Millis::ZERO, Millis(10_000));
         let steps = [0, 5_299, 5_300, 10_599, 10_600].map(|at| handover.step(Millis(at), &seen));
         let [first, second] = [id("b"), id("a")].map(Step::AskOnBus);
         assert_eq!(steps, [first, Step::Wait, second, Step::Wait, Step::Done]);
@@ -248,14 +314,14 @@ mod tests {
     fn stalling_replica_is_asked_after_the_others() {
         let seen =
             Observation { stalling: vec![id("b")], ..primary(&[link("a", 1), link("b", 2)]) };
-        let mut handover = Handover::new(Millis(10_000));
+        let mut handover = Handover::new(Millis::ZERO, Millis(10_000));
         let steps = [0, 5_300].map(|at| handover.step(Millis(at), &seen));
         assert_eq!(steps, [id("a"), id("b")].map(Step::AskOnBus));
     }
 
     #[test]
     fn attempt_ends_when_its_replica_is_lost() {
-        let mut handover = Handover::new(Millis(10_000));
+        let mut handover = Handover::new(Millis::ZERO, Millis(10_000));
         handover.step(Millis::ZERO, &primary(&[link("a", 1)]));
         assert_eq!(handover.step(Millis(100), &primary(&[])), Step::Done);
     }
@@ -273,7 +339,7 @@ mod tests {
     fn primary_waits_for_a_connected_replica_that_the_bus_does_not_list_yet() {
         let listed = primary(&[link("a", 0)]);
         let unlisted = Observation { successors: Vec::new(), ..listed.clone() };
-        let mut handover = Handover::new(Millis(1_000));
+        let mut handover = Handover::new(Millis::ZERO, Millis(1_000));
         assert_eq!(handover.step(Millis::ZERO, &unlisted), Step::Wait);
         assert_eq!(handover.step(Millis(999), &listed), Step::AskOnBus(id("a")));
         assert_eq!(first_step(0, &unlisted), Step::Done);
@@ -287,7 +353,7 @@ mod tests {
     fn primary_waits_for_the_slot_claim_of_a_promoted_replica() {
         let both = primary(&[link("a", 2), link("b", 1)]);
         for successors in [vec![], vec![id("b")]] {
-            let mut handover = Handover::new(Millis(10_000));
+            let mut handover = Handover::new(Millis::ZERO, Millis(10_000));
             assert_eq!(handover.step(Millis::ZERO, &both), Step::AskOnBus(id("a")));
             let links = both.links[1..][..successors.len()].to_vec();
             let won = Observation { successors, links, primaries: vec![id("a")], ..both.clone() };
@@ -307,7 +373,9 @@ mod tests {
 
     #[test]
     fn replica_stays_while_its_shard_needs_it_and_hands_over_once_elected() {
-        let step = |deadline, seen| Handover::of_replica(Millis(deadline)).step(Millis::ZERO, seen);
+        let step = |deadline, seen| {
+            Handover::of_replica(Millis::ZERO, Millis(deadline)).step(Millis::ZERO, seen)
+        };
         let spare = Observation { has_copy: true, is_linked: true, ..Default::default() };
         let last = Observation { is_linked: false, ..spare.clone() };
         let empty = Observation { has_copy: false, ..last.clone() };
@@ -316,6 +384,33 @@ mod tests {
         assert_eq!([step(1, &spare), step(1, &empty), step(0, &last)], [Step::Done; 3]);
         assert_eq!([step(1, &last), step(1, &quorum)], [Step::Wait; 2]);
         assert_eq!(step(1, &elected), Step::AskOnBus(id("a")));
+    }
+
+    /// The time at which a node stops waiting. A sync runs at the times that `syncs` selects.
+    fn end_of_wait(mut handover: Handover, seen: &Observation, syncs: fn(u64) -> bool) -> u64 {
+        let waits = |at: &u64| {
+            let seen = Observation { has_syncing_node: syncs(*at), ..seen.clone() };
+            handover.step(Millis(*at), &seen) == Step::Wait
+        };
+        (0..).step_by(1000).take_while(waits).count() as u64 * 1000
+    }
+
+    #[test]
+    fn node_waits_for_one_sync_that_its_shard_needs() {
+        let timeout = Millis(10_000);
+        let as_primary = || Handover::new(Millis::ZERO, timeout).outlasting_sync();
+        let needed = Observation { completes_shard: true, ..primary(&[link("a", 0)]) };
+        assert_eq!(end_of_wait(as_primary(), &needed, |at| at < 120_000), 120_000);
+        assert_eq!(end_of_wait(as_primary(), &primary(&[link("a", 0)]), |_| true), 0);
+        assert_eq!(end_of_wait(as_primary(), &needed, |_| true), 10_000 + SYNC_WAIT_MAX.0);
+        assert_eq!(end_of_wait(Handover::new(Millis::ZERO, timeout), &needed, |_| true), 10_000);
+        let at_once = Handover::new(Millis::ZERO, Millis::ZERO).outlasting_sync();
+        assert_eq!(end_of_wait(at_once, &needed, |_| true), 0);
+
+        let as_replica = Handover::of_replica(Millis::ZERO, timeout).outlasting_sync();
+        let needed = Observation { has_copy: true, completes_shard: true, ..Default::default() };
+        let starts_again = |at| at >= 5000 && at != 60_000;
+        assert_eq!(end_of_wait(as_replica, &needed, starts_again), 69_000);
     }
 
     #[test]
@@ -330,7 +425,7 @@ mod tests {
     #[test]
     fn drain_lasts_while_clients_are_redirected_but_is_bounded() {
         let end = |redirects_until: u64| {
-            let mut handover = Handover::new(Millis::ZERO);
+            let mut handover = Handover::new(Millis::ZERO, Millis::ZERO);
             (0..10_000).step_by(100).find(|&at| {
                 let seen = Observation { redirects: redirects_until.min(at), ..Default::default() };
                 handover.step(Millis(at), &seen) == Step::Done

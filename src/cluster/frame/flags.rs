@@ -112,6 +112,9 @@ bitflags! {
         /// The sending replica is applying a long command. A redpoll flag, which release 0.7.0
         /// ignores.
         const BUSY = 1 << 14;
+        /// The sending replica's full sync is making progress. A redpoll flag, which only a PONG
+        /// may have: release 0.7.0 gives it another meaning in a FAIL message.
+        const SYNCING = 1 << 9;
         /// With [`MessageFlags::HAS_DATA`], the sender's [`Contents`]. Both are redpoll flags.
         const NO_KEYS = 1 << 10;
         const HAS_DATA = 1 << 11;

@@ -266,6 +266,9 @@ pub fn apply_header(cx: &mut Context, sender: NodeId, header: &Header) {
     if header.message_flags.contains(MessageFlags::BUSY) {
         node.busy_at = Some(now);
     }
+    if header.message_flags.contains(MessageFlags::SYNCING) {
+        node.syncing_at = Some(now);
+    }
     let contents = Contents::from_flags(header.message_flags);
     let before = std::mem::replace(&mut node.contents, contents);
     // A primary reports that it has no keys only while it asks for a takeover.

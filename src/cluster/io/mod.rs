@@ -51,6 +51,8 @@ pub enum Input {
     Replication { offset: u64, data_age: Millis },
     /// This replica has been applying one part of its stream for this long. Sent with each tick.
     Applying(Millis),
+    /// This replica's full sync is making progress. Sent with each tick.
+    Syncing,
     /// Where the dataset comes from. Sent after each change, before `Replication` and `Loaded`.
     Stream(Stream),
     /// What the dataset contains. It is [`Contents::Keys`] while a load or a primary's stream may

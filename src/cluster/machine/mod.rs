@@ -175,6 +175,7 @@ impl Machine {
             Input::LeadershipTransfer => self.on_leadership_transfer(),
             Input::Replication { offset, data_age } => self.record_replication(offset, data_age),
             Input::Applying(duration) => busy::report(cx, bus, duration),
+            Input::Syncing => busy::report_sync(cx, bus),
             Input::Stream(stream) => cx.dataset.stream = stream,
             Input::Contents(contents) => {
                 cx.dataset.contents = contents;

@@ -133,6 +133,8 @@ pub struct GossipState {
     pub has_fence: Option<bool>,
     /// When the node last reported that it is applying a long command.
     pub busy_at: Option<Millis>,
+    /// When the node last reported the progress of its full sync.
+    pub syncing_at: Option<Millis>,
     /// The number of nodes that this node has forgotten, and that the peer may still know.
     pub pending_removals: usize,
     /// When it last reported cluster state ok. `None` if its latest frame reported state fail.

@@ -72,6 +72,17 @@ pub struct Upstream {
 }
 
 impl Upstream {
+    /// Whether a full sync is making progress: the primary prepares or sends its snapshot, or this
+    /// replica `is_loading` the file that it has received.
+    #[must_use]
+    pub fn sync_advances(&self, now: Millis, is_loading: bool) -> bool {
+        const SILENCE_MAX: Millis = Millis(5000);
+        let advances = |it: Transfer| {
+            now.since(it.last_received) < SILENCE_MAX || (is_loading && !it.is_diskless)
+        };
+        self.link == LinkStatus::Sync && self.transfer.is_none_or(advances)
+    }
+
     pub(super) fn new(host: String, port: u16, now: Millis, received: u64) -> Upstream {
         Upstream {
             host,

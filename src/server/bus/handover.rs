@@ -1,6 +1,7 @@
 //! The driver of a handover at shutdown. `cluster/failover/handover.rs` decides.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use super::Bus;
 use crate::base::{Millis, NodeId, Slot};
@@ -26,6 +27,7 @@ impl Bus {
     pub(in crate::server) fn hand_over(&mut self, handover: &mut Handover, now: Millis) -> bool {
         let Some(server) = self.server.clone() else { return true };
         let step = handover.step(now, &self.observe(&server));
+        server.shutdown_at.store(handover.deadline().0, Ordering::Relaxed);
         match step {
             Step::Wait | Step::Done => {}
             Step::AskOnBus(replica) => {

@@ -423,13 +423,20 @@ impl Bus {
         self.step(Input::Replication { offset, data_age });
     }
 
-    /// Reports a long command of this replica to the state machine, and a primary's busy replicas
-    /// to the workers.
+    /// Reports a long command or a full sync of this replica to the state machine, and a primary's
+    /// busy replicas to the workers.
     fn exchange_busy_state(&mut self, now: Millis) {
         let Some(server) = &self.server else { return };
         server.durability.set_busy_replicas(self.machine.busy_replicas());
         let since = server.replication.applying_since.load(Ordering::Relaxed);
-        if since != 0 {
+        let is_loading =
+            server.conditions.load().intersects(Condition::LOADING | Condition::ASYNC_LOADING);
+        let role = server.replication.lock();
+        let is_syncing = role.upstream.as_ref().is_some_and(|it| it.sync_advances(now, is_loading));
+        drop(role);
+        if is_syncing {
+            self.step(Input::Syncing);
+        } else if since != 0 {
             self.step(Input::Applying(now.since(Millis(since))));
         }
     }

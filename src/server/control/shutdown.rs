@@ -20,6 +20,7 @@ use crate::resp::Value;
 use crate::server::aof;
 use crate::server::bus::Bus;
 use crate::server::control::ControlLoop;
+use crate::server::control::supervisor::Supervisor;
 use crate::server::control::wakeups::Wakeups;
 use crate::server::process::side_thread;
 use crate::server::snapshot::{AfterSave, SaveError, Saved};
@@ -129,14 +130,9 @@ impl ControlLoop {
             return true;
         }
         let began = unix_millis();
-        let deadline = began + replica_timeout(&self.server, options);
-        let handover = match options.failover {
-            true if self.serves_slots() => Some(Handover::new(deadline)),
-            true if self.server.settings().has_autopilot() => Some(Handover::of_replica(deadline)),
-            _ => None,
-        };
-        if handover.is_some() {
-            self.server.shutdown_at.store(deadline.0, Ordering::Relaxed);
+        let handover = self.plan_handover(began, options);
+        if let Some(handover) = &handover {
+            self.server.shutdown_at.store(handover.deadline().0, Ordering::Relaxed);
         }
         self.ending = Some(PendingShutdown {
             options,
@@ -149,6 +145,21 @@ impl ControlLoop {
             has_reported_script: false,
         });
         self.advance_shutdown(began)
+    }
+
+    fn plan_handover(&self, now: Millis, options: Shutdown) -> Option<Handover> {
+        let settings = self.server.settings();
+        let timeout = replica_timeout(&self.server, options);
+        let handover = match options.failover {
+            true if self.serves_slots() => Handover::new(now, timeout),
+            true if settings.has_autopilot() => Handover::of_replica(now, timeout),
+            _ => return None,
+        };
+        // systemd extends its limit on request. Another supervisor may kill the node, which must
+        // not cost the last writes to its files.
+        let has_files = settings.appendonly || options.save.unwrap_or(!settings.save.is_empty());
+        let may_outlast = !has_files || Supervisor::is_expected(&settings);
+        Some(if may_outlast { handover.outlasting_sync() } else { handover })
     }
 
     /// Whether the node is a cluster primary that owns slots.
