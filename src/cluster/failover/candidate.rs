@@ -121,7 +121,9 @@ impl Candidacy {
         if !is_manual && cx.is_guarantee_off() && check_own_data(cx).is_err() {
             return false;
         }
-        if !is_manual && lease_grant::binds_member(cx) {
+        let may_be_leading =
+            || lease_grant::binds_member(cx) || shard_failover::has_unreached_leader(cx, primary);
+        if !is_manual && may_be_leading() {
             return false;
         }
         match (self.since, self.deadline) {

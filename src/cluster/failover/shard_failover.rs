@@ -10,7 +10,7 @@ use tracing::warn;
 use crate::base::{Millis, NodeId, Slot};
 use crate::cluster::context::Context;
 use crate::cluster::frame::NodeFlags;
-use crate::cluster::gossip::{Bus, failure};
+use crate::cluster::gossip::{Bus, failure, lease_grant};
 use crate::cluster::settings::CRON_PERIOD;
 use crate::cluster::topology::Node;
 
@@ -77,6 +77,18 @@ impl ShardFailover {
 /// failover does not matter: a primary that answers may still be unable to lead.
 pub(super) fn applies(cx: &Context) -> bool {
     lacks_voters(cx) && obstacle(cx).is_none()
+}
+
+/// Whether this member has yet to reach the only primary, while another member reports that it
+/// does. Links return one by one after a partition, so that primary probably leads a quorum.
+pub(super) fn has_unreached_leader(cx: &Context, primary: NodeId) -> bool {
+    let has_followed = cx.shard_hard_state().voted_term.is_none_or(|term| term.leader == primary);
+    let reaches_it =
+        |it: &Node| !it.is_me() && cx.is_shard_member(it.id) && failure::is_healthy(cx, it);
+    lease_grant::is_granted_by_members(cx)
+        && cx.table.get(primary).is_some_and(Node::is_voter)
+        && !has_followed
+        && cx.table.replicas_of(primary).any(reaches_it)
 }
 
 fn watched_primary(cx: &Context) -> Option<&Node> {

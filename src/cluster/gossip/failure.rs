@@ -205,6 +205,14 @@ pub fn clear_announced_failure(cx: &mut Context, id: NodeId) {
     }
 }
 
+/// Starts the failure detection of a node again, as if it had just been pinged.
+pub fn restart_detection(cx: &mut Context, id: NodeId) {
+    let now = cx.now;
+    let Some(node) = cx.table.gossip_mut(id, KEY) else { return };
+    node.flags -= NodeFlags::FAILING;
+    node.ping_sent = node.ping_sent.map(|_| now);
+}
+
 /// Whether a primary should be replaced. A primary that resumes after a pause stays marked FAIL
 /// for a while, but a majority may already have granted it a new lease.
 pub fn needs_failover(cx: &Context, primary: &Node) -> bool {
@@ -212,7 +220,7 @@ pub fn needs_failover(cx: &Context, primary: &Node) -> bool {
 }
 
 /// Whether a node reported cluster state ok within the last half of the node timeout.
-fn is_healthy(cx: &Context, node: &Node) -> bool {
+pub fn is_healthy(cx: &Context, node: &Node) -> bool {
     node.gossip.healthy_at.is_some_and(|at| cx.now.since(at) < cx.settings.half_timeout())
 }
 

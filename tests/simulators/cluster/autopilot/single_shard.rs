@@ -245,6 +245,29 @@ fn replaced_primary_has_no_lease_while_its_successor_has_one() {
     });
 }
 
+/// The old primary may reach the other members long before its successor.
+#[test]
+fn returning_primary_starts_no_election_while_its_successor_leads() {
+    seeds::run_up_to(SEEDS, "", |seed| {
+        let mut rng = Rng::from_seed(seed ^ 0x4ea1);
+        let (mut fleet, primary, _) = with_checked_leases(seed, &mut rng);
+        isolate(&mut fleet, &[primary]);
+        within(&mut fleet, 10_000, "a successor", |it| serving(it).iter().any(|at| *at != primary));
+        fleet.run(Millis(1000) + up_to(&mut rng, Millis(5000)));
+        let successor = serving(&fleet)[0];
+        let term = fleet.world.stored(successor).member.leader_term();
+        fleet.world.network.heal_partition();
+        if rng.chance(0.7) {
+            fleet.world.network.cut_pair(primary, successor);
+            fleet.run(up_to(&mut rng, Millis(8000)));
+        }
+        assert!(fleet.settle());
+        if fleet.world.stored(successor).member.leader_term() != term {
+            fleet.fail("the returning primary has interrupted its successor");
+        }
+    });
+}
+
 #[test]
 fn neither_a_forced_failover_nor_a_restarted_primary_waits_for_the_lease() {
     for is_forced in [true, false] {
