@@ -147,7 +147,7 @@ rules! {
     /// A primary that shuts down waits for its replicas, even in a SHUTDOWN NOW.
     awaits_replicas_at_shutdown: Deployment::is_sharded_and_gives_up;
     /// An isolated node closes its gateway connections after five node timeouts.
-    releases_isolated_clients: Deployment::is_sharded_and_gives_up;
+    releases_isolated_clients: |it| it.gives_up_data;
     /// The shard restarts empty if too many of its members have lost their data for an election.
     restarts_empty: |it| it.gives_up_data && it.acks > 0;
     /// The autopilot forgets a dead surplus node at once.

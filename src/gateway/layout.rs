@@ -19,6 +19,9 @@ pub(crate) struct Layout {
     runs: Vec<(Slot, Option<NodeId>)>,
     /// Increases whenever a slot changes its owner.
     pub(super) slots_version: u64,
+    /// Increases whenever this node stops serving because it [may be cut
+    /// off](ClusterView::may_be_cut_off).
+    pub(super) cut_offs: u64,
     pub(super) unowned: SlotSet,
 }
 
@@ -43,7 +46,8 @@ impl Layout {
             live.clone_from(&primaries);
         }
         let slots_version = previous.map_or(0, |it| it.slots_version + u64::from(it.runs != runs));
-        Layout { view, primaries, live, runs, slots_version, unowned }
+        let cut_offs = previous.map_or(0, |it| it.cut_offs + u64::from(stops(&it.view, &view)));
+        Layout { view, primaries, live, runs, slots_version, cut_offs, unowned }
     }
 
     pub fn node(&self, id: NodeId) -> Option<&ViewNode> {
@@ -112,5 +116,41 @@ impl Layout {
     /// reach it.
     pub(super) fn is_serving(&self, id: NodeId) -> bool {
         self.is_primary(id) && self.node(id).is_some_and(|node| !node.failed)
+    }
+}
+
+/// Whether a node that may be cut off serves less than before. A plain cluster's primary stops its
+/// writes when its lease expires, but its reads only when its state changes.
+fn stops(before: &ClusterView, now: &ClusterView) -> bool {
+    now.may_be_cut_off()
+        && (before.state != now.state || (now.is_lease_expired && !before.is_lease_expired))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::state::{State, Why};
+
+    #[test]
+    fn each_stop_of_a_node_that_may_be_cut_off_counts_once() {
+        let view = |state, is_lease_expired| {
+            let mut view = ClusterView::of_new_node();
+            view.state = state;
+            view.is_lease_expired = is_lease_expired;
+            Arc::new(view)
+        };
+        let mut layout = Layout::new(view(State::Ok, false), None);
+        for (state, is_lease_expired, expected) in [
+            (State::Down(Why::Uncovered), false, 0),
+            (State::Ok, true, 1),
+            (State::Ok, true, 1),
+            (State::Down(Why::Minority), true, 2),
+            (State::Down(Why::Minority), false, 2),
+            (State::Ok, false, 2),
+            (State::Down(Why::Isolated), false, 3),
+        ] {
+            layout = Layout::new(view(state, is_lease_expired), Some(&layout));
+            assert_eq!(layout.cut_offs, expected, "{state:?}, expired: {is_lease_expired}");
+        }
     }
 }

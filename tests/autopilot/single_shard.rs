@@ -211,3 +211,15 @@ fn replica_that_has_missed_a_revocation_gives_that_user_no_new_value() {
         info_number(replica, "gateway_local_reads") >= before + 50
     });
 }
+
+#[test]
+#[ignore = "slow"]
+fn primary_without_its_replicas_invalidates_its_clients_caches_and_lets_them_go() {
+    let (fleet, [primary, one, other]) = filled("--gateway-timeout 3600000");
+    let primary = &fleet.nodes[primary];
+    let mut reader = gateway::client(primary);
+    reader.check("HELLO 3 => proto\nCLIENT TRACKING ON => +OK\nGET page => old");
+    [one, other].into_iter().for_each(|at| fleet.nodes[at].pause());
+    reader.check(r#"=> ["invalidate", (null)]"#);
+    eventually("the client is let go", || info_number(primary, "gateway_closed_isolated") > 0);
+}

@@ -102,10 +102,11 @@ impl Lease {
 
     /// Detects lease expiry. It runs before this step's input is processed, so it records the epoch
     /// from before any frame that arrived meanwhile.
-    pub fn detect_expiry(&mut self, cx: &Context, now: Millis) {
+    pub fn detect_expiry(&mut self, cx: &mut Context, now: Millis) {
         if now >= self.until && self.expired.is_none() {
             let epoch = cx.current_epoch();
             self.expired = Some(LeaseExpired { since: now, epoch, asked_at: None });
+            cx.refresh_view();
         }
     }
 
@@ -171,7 +172,8 @@ impl Lease {
             unconfirmed.claimed_at = Some(cx.now);
         }
         self.renew(cx, bus);
-        self.detect_expiry(cx, cx.now);
+        let now = cx.now;
+        self.detect_expiry(cx, now);
         if self.is_expired() {
             self.renew(cx, bus);
         }
@@ -227,6 +229,7 @@ impl Lease {
             }
             self.log_renewal(cx);
             self.expired = None;
+            cx.refresh_view();
         }
         let quorum = quorum.limited_to(GRANTS_NEEDED_MAX);
         let granted_at = quorum::granted_at(cx, quorum);
@@ -312,7 +315,9 @@ impl Lease {
     }
 
     fn make_endless(&mut self, cx: &mut Context) {
-        *self = Lease::endless();
+        if std::mem::replace(self, Lease::endless()).is_expired() {
+            cx.refresh_view();
+        }
         cx.standing.set_unconfirmed(false, KEY);
     }
 

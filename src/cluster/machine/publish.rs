@@ -48,6 +48,7 @@ impl Machine {
         ClusterView {
             version: self.view_version,
             state: self.cx.state(),
+            is_lease_expired: self.lease.is_expired(),
             me: index_of(me.id).expect("this node is in the list"),
             my_primary: me.primary.and_then(index_of),
             oldest_release: self.cx.table.oldest_release(),

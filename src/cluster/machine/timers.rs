@@ -25,7 +25,7 @@ impl Machine {
             self.rewind(now);
         }
         failure::discount_pause(&mut self.cx, now);
-        self.lease.detect_expiry(&self.cx, now);
+        self.lease.detect_expiry(&mut self.cx, now);
         self.cx.now = now;
     }
 

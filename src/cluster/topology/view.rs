@@ -67,6 +67,8 @@ pub struct ClusterView {
     /// Increases with each view that this process publishes.
     pub version: u64,
     pub state: State,
+    /// This primary's lease has expired, and has not been renewed.
+    pub is_lease_expired: bool,
     pub me: NodeIndex,
     /// The node whose slots a READONLY client may read here: this node's primary.
     pub my_primary: Option<NodeIndex>,
@@ -196,6 +198,12 @@ impl ClusterView {
     #[must_use]
     pub fn awaits_takeover(&self) -> bool {
         self.state == State::Down(Why::TakeoverWait)
+    }
+
+    /// Whether other nodes may accept writes of which this node does not hear.
+    #[must_use]
+    pub fn may_be_cut_off(&self) -> bool {
+        self.is_lease_expired || matches!(self.state, State::Down(why) if why != Why::Uncovered)
     }
 
     /// Whether this node must not serve its dataset, because another node may be more up to date.

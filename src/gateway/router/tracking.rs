@@ -170,9 +170,10 @@ impl<T: Transport> Router<T> {
         (!missing.is_empty()).then_some(since)
     }
 
-    /// Keeps the client's cache valid after a change from the layout `old`.
+    /// Keeps the client's cache valid after a change from the layout `old`. A node that is cut off
+    /// does not learn that its slots have moved, so it must assume that.
     pub(super) fn follow_slots(&mut self, old: &Layout) {
-        if old.slots_version == self.layout.slots_version {
+        if (old.slots_version, old.cut_offs) == (self.layout.slots_version, self.layout.cut_offs) {
             return;
         }
         if self.redirect_target.is_some() {

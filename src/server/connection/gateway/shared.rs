@@ -194,7 +194,7 @@ impl Gateways {
     }
 }
 
-/// How long an isolated node keeps its gateway connections. In a sharded cache, the
+/// How long an isolated node keeps its gateway connections. In a cache, the
 /// other nodes serve again within five node timeouts, so the clients gain nothing by staying.
 fn isolation_limit(settings: &Settings) -> Duration {
     let limit = settings.gateway_timeout.to_duration();
@@ -209,12 +209,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_sharded_cache_shortens_the_isolation_limit() {
-        let limit = |node_timeout, min_replicas_to_ack| {
+    fn only_a_cache_shortens_the_isolation_limit() {
+        let limit = |node_timeout, min_replicas_to_ack, cluster_single_shard| {
             let settings = Settings {
                 cluster_enabled: true,
                 cluster_node_timeout: Millis(node_timeout),
                 min_replicas_to_ack,
+                cluster_single_shard,
                 save: Vec::new(),
                 autopilot_seeds: vec![b"node".to_vec()],
                 autopilot_give_up_lost: true,
@@ -222,6 +223,7 @@ mod tests {
             };
             isolation_limit(&settings).as_secs()
         };
-        assert_eq!([limit(2000, 0), limit(15_000, 0), limit(2000, 1)], [10, 30, 30]);
+        assert_eq!([limit(2000, 0, false), limit(15_000, 0, false)], [10, 30]);
+        assert_eq!([limit(2000, 1, true), limit(2000, 1, false)], [10, 30]);
     }
 }
