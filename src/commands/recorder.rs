@@ -3,12 +3,11 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use super::gateway::is_internal;
 use super::{Ctx, Registered};
 use crate::base::{ClockOffset, Millis};
 use crate::config::Settings;
 use crate::resp::RawRequest;
-use crate::spec::Flags;
+use crate::spec::{Flags, Properties};
 use crate::state::metrics::slowlog::cluster_id;
 use crate::state::metrics::slowlog::trim_args;
 use crate::state::{ClientShared, Histogram, Server, SlowEntry, WorkerStats};
@@ -88,7 +87,8 @@ impl CommandRecorder<'_> {
 
     #[cold]
     pub fn log_slow(&self, command: &Registered, request: RawRequest<'_>, nanos: u64) {
-        if command.flags.contains(Flags::SKIP_SLOWLOG) || is_internal(command.spec.name.as_bytes())
+        if command.flags.contains(Flags::SKIP_SLOWLOG)
+            || command.spec.has(Properties::BETWEEN_NODES)
         {
             return;
         }

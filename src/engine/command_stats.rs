@@ -7,11 +7,10 @@ use super::plan::Step;
 use super::requests::Requests;
 use super::worker::Worker;
 use crate::commands::Effects;
-use crate::commands::gateway::is_internal;
 use crate::commands::{CommandRecorder, Registered};
 use crate::keyspace::Key;
 use crate::resp::OwnedRequest;
-use crate::spec::Flags;
+use crate::spec::{Flags, Properties};
 use crate::state::clients::transaction::Execution;
 use crate::state::metrics::hot_keys::Cost;
 use crate::state::metrics::stats::Counter;
@@ -163,7 +162,7 @@ fn record_hot_keys(
 /// statistics omit these, which would otherwise be all that they show of an idle node.
 fn is_own_query(client: &ClientShared, command: &Registered) -> bool {
     // Only the gateway's statistics omit the commands that no other client can send.
-    let is_peers = client.is_peer() && !is_internal(command.spec.name.as_bytes());
+    let is_peers = client.is_peer() && !command.spec.has(Properties::BETWEEN_NODES);
     (client.is_overview() || is_peers)
         && !command.flags.intersects(Flags::WRITE | Flags::MAY_REPLICATE)
 }

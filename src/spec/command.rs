@@ -5,7 +5,7 @@
 
 use bitflags::bitflags;
 
-use super::{Arg, Categories, Channels, Flags, Route};
+use super::{Arg, Categories, Channels, Flags, Properties, Route};
 
 /// One command or subcommand. Unset fields come from [`CommandSpec::BASE`].
 #[derive(Debug)]
@@ -18,6 +18,7 @@ pub struct CommandSpec {
     pub group: Group,
     pub arity: Arity,
     pub flags: Flags,
+    pub properties: Properties,
     /// The ACL categories in addition to those that the flags imply. They replace the group's
     /// category, which applies if this is `None`.
     pub categories: Option<Categories>,
@@ -49,6 +50,7 @@ impl CommandSpec {
         group: Group::Generic,
         arity: Arity::AtLeast(1),
         flags: Flags::empty(),
+        properties: Properties::empty(),
         categories: None,
         keys: &[],
         channels: Channels::None,
@@ -62,6 +64,13 @@ impl CommandSpec {
         amplifies: false,
         gateway: None,
     };
+
+    /// Whether the command has one of these properties.
+    #[inline]
+    #[must_use]
+    pub fn has(&self, properties: Properties) -> bool {
+        self.properties.intersects(properties)
+    }
 
     /// The container's name for a subcommand, the command's own otherwise.
     #[must_use]

@@ -7,6 +7,7 @@ pub mod config;
 pub mod error;
 pub mod event;
 pub mod flags;
+pub mod properties;
 pub mod route;
 
 pub use argument::{Arg, ArgFlags, ArgKind};
@@ -16,4 +17,5 @@ pub use command::{
 pub use error::{CmdError, CmdResult};
 pub use event::Event;
 pub use flags::{Categories, Channels, Flags};
+pub use properties::Properties;
 pub use route::{Merge, Route};

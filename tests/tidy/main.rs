@@ -324,6 +324,27 @@ fn check_deployment(source: &Source) -> Vec<Breach> {
     breaches
 }
 
+/// Finds code that treats a command specially because of its name.
+fn check_command_names(source: &Source) -> Vec<Breach> {
+    let texts: Vec<&str> = source.text.lines().collect();
+    let mut breaches = Vec::new();
+    for (number, code) in source.product_lines().filter(|_| source.path.starts_with("src/")) {
+        let is_tested = |name: &&str| {
+            let Some((before, after)) = code.split_once(*name) else { return false };
+            let literal = texts[number - 1].split_once(*name).map_or("", |it| it.1);
+            let is_compared = [" == \"", " != \""].iter().any(|it| literal.starts_with(it));
+            let is_matched = (before.contains("match ") && after == " {")
+                || (before.contains("matches!(") && after.starts_with(','));
+            !before.ends_with("setting.") && (is_compared || is_matched)
+        };
+        if ["spec.name", "spec.container()", "spec.subcommand()"].iter().any(is_tested) {
+            let what = "a test of a command's name: declare one of its Properties".to_owned();
+            breaches.push(source.breach("command-name", number, what));
+        }
+    }
+    breaches
+}
+
 /// Finds markers of unfinished work, machine-specific paths, and marketing words.
 fn check_words(path: &str, text: &str) -> Vec<Breach> {
     let forbidden = [
@@ -361,7 +382,7 @@ fn check(source: &Source) -> Vec<Breach> {
     breaches.extend(check_engine(source).into_iter().chain(structure::check(source)));
     breaches.extend(check_columns(source).into_iter().chain(check_calls(source)));
     breaches.extend(check_sockets(source).into_iter().chain(threads::check(source)));
-    breaches.extend(check_deployment(source));
+    breaches.extend(check_deployment(source).into_iter().chain(check_command_names(source)));
     breaches
 }
 

@@ -74,6 +74,20 @@ fn reading_the_inputs_of_the_deployment_elsewhere_is_found() {
 }
 
 #[test]
+fn test_of_a_commands_name_is_found() {
+    let broken = |text| rules_broken("src/gateway/plan/keys.rs", text);
+    for text in [
+        r#"if command.spec.name != "keys" {}"#,
+        r#"matches!(command.spec.name, "eval" | "evalsha")"#,
+        "let kind = match spec.subcommand() {",
+    ] {
+        assert_eq!(broken(text), ["command-name"], "{text}");
+    }
+    assert_eq!(broken("all.find(|it| it.spec.name == name)"), [""; 0]);
+    assert_eq!(broken(r#"setting.spec.name == "user""#), [""; 0]);
+}
+
+#[test]
 fn forbidden_text_is_found() {
     let marks = |text| check_words("docs/a.md", text).len();
     assert_eq!(marks(concat!("// FIX", "ME: later")), 1);

@@ -2,7 +2,7 @@
 
 use super::change::FLAGS;
 use crate::commands::{Args, Command, Ctx, Reply};
-use crate::spec::{Arg, Arity, CmdResult, CommandSpec, Group, Plan, Route};
+use crate::spec::{Arg, Arity, CmdResult, CommandSpec, Group, Plan, Properties, Route};
 use crate::state::ClientFlags;
 use crate::state::acl::LoggedDenial;
 
@@ -22,6 +22,7 @@ pub const ACL_LOG: Command = Command::new(
             .optional()],
         plan: Plan::BySize,
         gateway: Some(Route::EveryNode),
+        properties: Properties::SHOWS_DENIALS,
         ..CommandSpec::BASE
     },
     acl_log,

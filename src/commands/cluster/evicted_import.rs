@@ -8,7 +8,7 @@ use smallvec::SmallVec;
 use crate::commands::{Ctx, Registered};
 use crate::keyspace::{Key, Place};
 use crate::resp::RawRequest;
-use crate::spec::{CmdError, CmdResult, Flags};
+use crate::spec::{CmdError, CmdResult, Flags, Plan, Properties};
 
 impl Ctx<'_> {
     /// Replaces a command of an import by the eviction of its keys, if it needs an evicted key.
@@ -29,8 +29,8 @@ impl Ctx<'_> {
         let hidden = self.db.keyspace().hidden_slots();
         let used = self.used_keys(command, request, keys);
         // SORT reads keys that its request does not name.
-        let needs = |key: &Key<'_>| match command.spec.name {
-            "sort" => 0..=u64::MAX,
+        let needs = |key: &Key<'_>| match command.spec.plan {
+            Plan::Patterns => 0..=u64::MAX,
             _ => key.hash..=key.hash,
         };
         if !used.iter().any(|(place, key)| hidden.was_evicted(*place, needs(key))) {
@@ -69,9 +69,7 @@ impl Ctx<'_> {
 
 /// Whether a command's effect is the same whatever its keys held before.
 fn ignores_old_values(command: &Registered, request: RawRequest<'_>) -> bool {
-    match command.spec.name {
-        "del" | "unlink" | "mset" => true,
-        "set" => request.len() == 3 || (request.len() == 5 && request.arg(3) == b"PXAT"),
-        _ => false,
-    }
+    let is_plain = || request.len() == 3 || (request.len() == 5 && request.arg(3) == b"PXAT");
+    command.spec.has(Properties::IGNORES_OLD_VALUES)
+        || (command.spec.has(Properties::SETS_STRING) && is_plain())
 }

@@ -20,7 +20,9 @@ use crate::config::table::Fsync;
 use crate::replication::WritePosition;
 use crate::replication::journal::encode;
 use crate::resp::Value;
-use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, DatabaseUse, Flags, Group, Plan};
+use crate::spec::{
+    Arg, Arity, CmdError, CmdResult, CommandSpec, DatabaseUse, Flags, Group, Plan, Properties,
+};
 use crate::state::conditions::Condition;
 use crate::state::control::LocalKeyStats;
 use crate::state::persistence::aof::Phase;
@@ -200,6 +202,7 @@ pub const CLUSTER_SYNCSLOTS: Command = Command::new(
         flags: FLAGS.union(Flags::SYSTEM),
         args: &[Arg::string("word").multiple()],
         plan: Plan::Exclusive,
+        properties: Properties::BETWEEN_NODES,
         ..CommandSpec::BASE
     },
     cluster_syncslots,

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use crate::base::Millis;
 use crate::commands::Table;
 use crate::resp::Proto;
+use crate::spec::Properties;
 use crate::state::{ClientFlags, ClientShared};
 
 /// The letter CLIENT LIST shows for a flag.
@@ -71,8 +72,12 @@ pub(crate) fn describe(table: &Table, client: &ClientShared, now: Millis) -> Vec
     put("omem", &number(output));
     put("tot-mem", &number(client.memory()));
     put("events", if output > 0 { b"rw" } else { b"r" });
-    let name = command.map_or("NULL", |command| command.spec.name);
-    put("cmd", if name == "peer|monitor" { b"monitor" } else { name.as_bytes() });
+    let name = match command {
+        Some(command) if command.spec.has(Properties::MONITORS) => "monitor",
+        Some(command) => command.spec.name,
+        None => "NULL",
+    };
+    put("cmd", name.as_bytes());
     put("user", &details.user);
     put("redir", client.redirects_to().to_string().as_bytes());
     put("resp", if details.proto == Proto::Resp3 { b"3" } else { b"2" });

@@ -8,7 +8,7 @@ use crate::commands::blocking::parse_timeout;
 use crate::commands::{Args, CallContext, Command, Ctx, Reply};
 use crate::keyspace::Reservations;
 use crate::resp::Value;
-use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group, Route};
+use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group, Properties, Route};
 use crate::state::control::{Pause, ReplyHandle};
 use crate::state::{ClientFlags, ClientShared, Mail, Request, Server};
 
@@ -174,6 +174,7 @@ pub const CLIENT_KILL: Command = Command::new(
         gateway: Some(Route::EveryNode),
         differs: "It replies only after the clients' connections have closed, as do ACL commands \
                   that disconnect clients. If a filter is given twice, only the last one applies.",
+        properties: Properties::KILLS_CLIENTS,
         ..CommandSpec::BASE
     },
     client_kill,
@@ -305,6 +306,7 @@ pub const CLIENT_UNBLOCK: Command = Command::new(
             .optional(),
         ],
         gateway: Some(Route::EveryNode),
+        properties: Properties::UNBLOCKS_CLIENT,
         ..CommandSpec::BASE
     },
     client_unblock,

@@ -10,7 +10,7 @@ use crate::cluster::ClusterView;
 use crate::cluster::state::State;
 use crate::commands::admission::{AdmissionRequest, Refusal};
 use crate::commands::{Ctx, Registered};
-use crate::spec::{CmdError, Flags, Group, Route};
+use crate::spec::{CmdError, Flags, Group, Properties, Route};
 use crate::state::ClientFlags;
 use crate::state::conditions::Condition;
 
@@ -80,7 +80,7 @@ fn obstacle(cx: &Ctx<'_>, asked: AdmissionRequest<'_>, has_keys: bool) -> Option
         Route::Unsubscribe if is_home => None,
         _ if needs_no_data && is_stand_in => None,
         // Every node keeps the scripts of its gateway's clients.
-        _ if super::is_script_flush(asked.command) => None,
+        _ if asked.command.spec.has(Properties::FLUSHES_SCRIPTS) => None,
         Route::EveryNode | Route::ClientId => None,
         _ if cx.conditions.contains(Condition::REPLICA) => Some(NOT_PRIMARY),
         Route::Wait => None,

@@ -5,7 +5,7 @@
 
 use crate::commands::{Ctx, Registered};
 use crate::keyspace::Key;
-use crate::spec::{CommandSpec, Flags, Plan, Route};
+use crate::spec::{CommandSpec, Flags, Plan, Properties, Route};
 use crate::state::ClientFlags;
 use crate::state::conditions::Condition;
 use crate::state::replication::leases::reads::Counts;
@@ -33,10 +33,10 @@ pub fn is_eligible(spec: &CommandSpec) -> bool {
         // OBJECT, MEMORY and XINFO describe how one node stores a key.
         && spec.subcommand().is_none()
         // Its purpose is its effect on the primary's eviction, which a sample of names may miss.
-        && spec.name != "touch"
+        && !spec.has(Properties::ONLY_TOUCHES)
         // Each node has its own order of a set's members or a hash's fields. A program that pairs
         // HKEYS with HVALS, or shows a set page by page, needs one order.
-        && (!lists_elements(spec) || spec.name == "hgetall")
+        && (!lists_elements(spec) || spec.has(Properties::LISTS_PAIRS))
 }
 
 /// Whether a command's reply has the elements of its keys in their stored order.

@@ -12,10 +12,10 @@ pub mod scope;
 pub mod sharding;
 pub(super) mod topology;
 
-use super::{Command, Ctx, Registered, autopilot, permission};
+use super::{Command, Ctx, Registered, Table, autopilot, permission};
 use crate::base::Slot;
 use crate::resp::RawRequest;
-use crate::spec::{CmdError, CmdResult, Flags, Route};
+use crate::spec::{CmdError, CmdResult, Flags, Properties, Route};
 use crate::state::Client;
 
 pub const COMMANDS: &[&Command] = &[
@@ -71,17 +71,13 @@ pub fn check_selection(command: &Registered, client: &Client) -> CmdResult<()> {
     }
 }
 
-#[must_use]
-pub fn is_script_flush(command: &Registered) -> bool {
-    command.spec.name == "script|flush"
-}
-
 /// Whether the command with this full name passes only between nodes. The gateway's statistics omit
 /// such commands, so that a forwarded request counts once.
 #[must_use]
 pub fn is_internal(name: &[u8]) -> bool {
-    name.starts_with(b"peer|")
-        || matches!(name, b"replconf" | b"psync" | b"sync" | b"cluster|syncslots")
+    let mut internal =
+        Table::get().all().iter().filter(|it| it.spec.has(Properties::BETWEEN_NODES));
+    internal.any(|it| it.spec.name.as_bytes() == name)
 }
 
 /// The error for a command with [`Route::Refused`].

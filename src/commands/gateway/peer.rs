@@ -14,7 +14,7 @@ use crate::commands::permission::{DenialLog, may_run_one_of};
 use crate::commands::scripting::cache::{ScriptCache, parse_sha};
 use crate::commands::{Args, Command, Ctx, Reply, parse_database};
 use crate::resp::Proto;
-use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group, Plan};
+use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group, Plan, Properties};
 use crate::state::clients::client::{Narrowing, Peer};
 use crate::state::clients::tracking;
 use crate::state::{Client, ClientFlags, Server};
@@ -41,6 +41,7 @@ pub const INTERNAL: CommandSpec = CommandSpec {
         .union(Flags::WHILE_SUBSCRIBED)
         .union(Flags::SKIP_MONITOR)
         .union(Flags::SKIP_SLOWLOG),
+    properties: Properties::BETWEEN_NODES,
     plan: Plan::Alone,
     ..CommandSpec::BASE
 };
@@ -365,6 +366,7 @@ pub const MONITOR: Command = Command::new(
         name: "peer|monitor",
         summary: "Send a gateway's client the requests that this node's gateway accepts",
         arity: Arity::Exact(2),
+        properties: Properties::BETWEEN_NODES.union(Properties::MONITORS),
         ..INTERNAL
     },
     |cx, _| {

@@ -10,7 +10,8 @@ use crate::commands::{Args, Command, Ctx, Reply};
 use crate::config::Settings;
 use crate::persist::rdb::{Object, dump};
 use crate::spec::{
-    Arg, Arity, CmdError, CmdResult, CommandSpec, Event, Flags, KeyFlags, KeySpec, Plan, Route,
+    Arg, Arity, CmdError, CmdResult, CommandSpec, Event, Flags, KeyFlags, KeySpec, Plan,
+    Properties, Route,
 };
 use crate::state::memory::account::ACCOUNT;
 
@@ -92,6 +93,7 @@ pub const TAKE: Command = Command::new(
         arity: Arity::Exact(4),
         keys: &[KeySpec::one(2, KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::DELETE))],
         args: &[Arg::key("key"), Arg::int("size")],
+        properties: Properties::BETWEEN_NODES.union(Properties::TAKES_VALUE),
         ..STEP
     },
     take,

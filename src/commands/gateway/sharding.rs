@@ -10,7 +10,7 @@ use crate::commands::{Args, CallContext, Ctx, Registered};
 use crate::keyspace::Key;
 use crate::resp::RawRequest;
 use crate::script::{Cleanup, hex_digest};
-use crate::spec::{CmdError, CmdResult, Flags, Route};
+use crate::spec::{CmdError, CmdResult, Flags, Properties, Route};
 use crate::state::ClientFlags;
 use crate::state::metrics::incompatible::{
     CallConflict, CallOutcome, Conflict, KeySpan, Missed, MissedCalls, Reason,
@@ -33,10 +33,10 @@ pub fn conflict_of(
     request: RawRequest<'_>,
 ) -> Conflict {
     let conflict = Conflict::new(reason, command.spec.name, keys_of(command, request));
-    let sha = match command.spec.name {
-        "eval" | "eval_ro" => Some(digest(request.arg(1))),
-        "evalsha" | "evalsha_ro" => parse_sha(request.arg(1)),
-        "fcall" | "fcall_ro" => return conflict.of_script(request.arg(1)),
+    let sha = match command.spec {
+        spec if spec.has(Properties::RUNS_TEXT) => Some(digest(request.arg(1))),
+        spec if spec.has(Properties::RUNS_DIGEST) => parse_sha(request.arg(1)),
+        spec if spec.has(Properties::RUNS_FUNCTION) => return conflict.of_script(request.arg(1)),
         _ => None,
     };
     match sha {
@@ -86,7 +86,7 @@ pub(super) fn lists_slot(
     request: RawRequest<'_>,
     slot: Option<Slot>,
 ) -> bool {
-    command.spec.name == "keys"
+    command.spec.has(Properties::MATCHES_KEYS)
         && slot.is_some()
         && request.get(1).and_then(Slot::of_pattern) == slot
 }

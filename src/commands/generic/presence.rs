@@ -2,7 +2,7 @@
 
 use crate::commands::{Args, Command, Ctx, Reply};
 use crate::spec::{
-    Arg, Arity, CmdResult, CommandSpec, Event, Flags, Group, KeyFlags, KeySpec, Plan,
+    Arg, Arity, CmdResult, CommandSpec, Event, Flags, Group, KeyFlags, KeySpec, Plan, Properties,
 };
 
 pub const DEL: Command = Command::new(
@@ -25,6 +25,7 @@ pub const DEL: Command = Command::new(
         differs: "In a script or transaction, only the first few large values are freed in the \
                   background, so that a loop cannot fill the memory with values that wait to be \
                   freed.",
+        properties: Properties::DELETES_KEYS.union(Properties::IGNORES_OLD_VALUES),
         ..CommandSpec::BASE
     },
     del,
@@ -61,6 +62,7 @@ pub const UNLINK: Command = Command::new(
         differs: "In a script or transaction, only the first few large values are freed in the \
                   background, so that a loop cannot fill the memory with values that wait to be \
                   freed.",
+        properties: Properties::DELETES_KEYS.union(Properties::IGNORES_OLD_VALUES),
         ..CommandSpec::BASE
     },
     unlink,
@@ -120,6 +122,7 @@ pub const TOUCH: Command = Command::new(
         args: &[Arg::key("key").multiple()],
         tips: &["request_policy:multi_shard", "response_policy:agg_sum"],
         plan: Plan::Batch,
+        properties: Properties::ONLY_TOUCHES,
         ..CommandSpec::BASE
     },
     touch,

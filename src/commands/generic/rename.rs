@@ -4,7 +4,7 @@ use crate::commands::{Args, Command, Ctx, Reply};
 use crate::keyspace::Key;
 use crate::spec::{
     Arg, ArgKind, Arity, CmdError, CmdResult, CommandSpec, DatabaseUse, Event, Flags, Group,
-    KeyFlags, KeySpec, Plan,
+    KeyFlags, KeySpec, Plan, Properties,
 };
 
 const SAME_OBJECT: CmdError = CmdError::text("ERR source and destination objects are the same");
@@ -24,6 +24,7 @@ pub const RENAME: Command = Command::new(
         ],
         args: &[Arg::key("key"), Arg::new("newkey", ArgKind::Key(1))],
         plan: Plan::Batch,
+        properties: Properties::RENAMES,
         ..CommandSpec::BASE
     },
     rename,

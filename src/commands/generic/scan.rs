@@ -8,7 +8,7 @@ use crate::keyspace::EntryRef;
 use crate::keyspace::Reservations;
 use crate::spec::{
     Arg, ArgKind, Arity, Categories, CmdResult, CommandSpec, Event, Flags, Group, Merge, Plan,
-    Route,
+    Properties, Route,
 };
 use crate::state::ClientFlags;
 
@@ -31,6 +31,7 @@ pub const KEYS: Command = Command::new(
         differs: "A pattern with a hash tag before its first wildcard, such as `{user:7}:*`, \
                   searches only that slot, even on a standalone node. The pattern `**` matches an \
                   empty key name, as `*` does.",
+        properties: Properties::MATCHES_KEYS,
         ..CommandSpec::BASE
     },
     keys,

@@ -2,7 +2,9 @@
 
 use crate::commands::{Args, Command, Ctx, Reply, bulk_value};
 use crate::keyspace::{HashBuffer, StoredHash};
-use crate::spec::{Arg, Arity, CmdResult, CommandSpec, Flags, Group, KeyFlags, KeySpec, Plan};
+use crate::spec::{
+    Arg, Arity, CmdResult, CommandSpec, Flags, Group, KeyFlags, KeySpec, Plan, Properties,
+};
 use crate::types::hash::UnexpiredFields;
 
 pub const HGET: Command = Command::new(
@@ -78,6 +80,7 @@ pub const HGETALL: Command = Command::new(
         args: &[Arg::key("key")],
         tips: &["nondeterministic_output_order"],
         plan: Plan::ByData,
+        properties: Properties::LISTS_PAIRS,
         ..CommandSpec::BASE
     },
     hgetall,

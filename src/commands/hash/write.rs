@@ -3,6 +3,7 @@
 use crate::commands::{Args, Command, Ctx, Reply};
 use crate::spec::{
     Arg, Arity, CmdResult, CommandSpec, Deprecated, Event, Flags, Group, KeyFlags, KeySpec, Plan,
+    Properties,
 };
 
 /// The keyspace event of every command that sets a field.
@@ -124,6 +125,7 @@ pub const HDEL: Command = Command::new(
         args: &[Arg::key("key"), Arg::string("field").multiple()],
         history: &[("2.4.0", "Accepts multiple `field` arguments.")],
         plan: Plan::Batch,
+        properties: Properties::REMOVES_MEMBERS,
         ..CommandSpec::BASE
     },
     hdel,

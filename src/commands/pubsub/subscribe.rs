@@ -6,7 +6,7 @@ use crate::commands::{Args, Command, Ctx, Reply};
 use crate::resp::Encoder;
 use crate::spec::{
     Arg, ArgKind, Arity, Channels, CmdError, CmdResult, CommandSpec, Flags, Group, KeyFlags,
-    KeySpec, Route,
+    KeySpec, Properties, Route,
 };
 use crate::state::ClientFlags;
 use crate::state::clients::pubsub::{SubscriptionKind, Subscriptions};
@@ -67,6 +67,7 @@ pub const PSUBSCRIBE: Command = Command::new(
         channels: Channels::Patterns,
         args: &[Arg::block("pattern", &[Arg::new("pattern", ArgKind::Pattern)]).multiple()],
         gateway: Some(Route::Subscribe),
+        properties: Properties::CHANNEL_PATTERNS,
         ..CommandSpec::BASE
     },
     |cx, args| begin(cx, args, SubscriptionKind::Pattern),
@@ -84,6 +85,7 @@ pub const PUNSUBSCRIBE: Command = Command::new(
         flags: FLAGS,
         args: &[Arg::new("pattern", ArgKind::Pattern).optional().multiple()],
         gateway: Some(Route::Unsubscribe),
+        properties: Properties::CHANNEL_PATTERNS,
         ..CommandSpec::BASE
     },
     |cx, args| end(cx, args, SubscriptionKind::Pattern),
@@ -127,10 +129,12 @@ pub const SUNSUBSCRIBE: Command = Command::new(
 /// The kind of subscription that one of these commands begins or ends.
 #[must_use]
 pub fn kind_of(spec: &CommandSpec) -> SubscriptionKind {
-    match spec.name {
-        _ if spec.flags.contains(Flags::SHARD_CHANNELS) => SubscriptionKind::ShardChannel,
-        "psubscribe" | "punsubscribe" => SubscriptionKind::Pattern,
-        _ => SubscriptionKind::Channel,
+    if spec.flags.contains(Flags::SHARD_CHANNELS) {
+        SubscriptionKind::ShardChannel
+    } else if spec.has(Properties::CHANNEL_PATTERNS) {
+        SubscriptionKind::Pattern
+    } else {
+        SubscriptionKind::Channel
     }
 }
 

@@ -7,7 +7,7 @@ use crate::commands::{Args, Command, Ctx, Reply, permission};
 use crate::replication::sync::Filter;
 use crate::resp::RawRequest;
 use crate::shard::{GroupOption, Groups, HandshakeReply, Identity};
-use crate::spec::{Arity, CmdError, CmdResult, CommandSpec, Flags, Group, Plan};
+use crate::spec::{Arity, CmdError, CmdResult, CommandSpec, Flags, Group, Plan, Properties};
 use crate::state::{ClientFlags, Request};
 
 pub const REPLCONF: Command = Command::new(
@@ -27,6 +27,7 @@ pub const REPLCONF: Command = Command::new(
         plan: Plan::Alone,
         differs: "A primary ignores all commands that a replica sends on its replication link, \
                   except REPLCONF ACK, and replies to none.",
+        properties: Properties::BETWEEN_NODES,
         ..CommandSpec::BASE
     },
     replconf,

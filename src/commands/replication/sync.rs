@@ -4,7 +4,7 @@ use crate::base::ReplId;
 use crate::commands::{Args, Command, Ctx, Reply};
 use crate::replication::SyncRequest;
 use crate::replication::role::Failover;
-use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group, Plan};
+use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group, Plan, Properties};
 use crate::state::ClientFlags;
 
 pub const PSYNC: Command = Command::new(
@@ -22,6 +22,7 @@ pub const PSYNC: Command = Command::new(
         plan: Plan::Alone,
         differs: "A cluster node rejects the option FAILOVER, which would promote a replica \
                   without the cluster's knowledge.",
+        properties: Properties::BETWEEN_NODES,
         ..CommandSpec::BASE
     },
     psync,
@@ -65,6 +66,7 @@ pub const SYNC: Command = Command::new(
             .union(Flags::NO_ASYNC_LOADING)
             .union(Flags::NO_MULTI),
         plan: Plan::Alone,
+        properties: Properties::BETWEEN_NODES,
         ..CommandSpec::BASE
     },
     sync,

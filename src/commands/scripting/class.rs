@@ -21,6 +21,7 @@ use crate::config::Settings;
 use crate::config::table::ScriptLocking;
 use crate::resp::RawRequest;
 use crate::script::header::{self, ScriptFlags};
+use crate::spec::Properties;
 use crate::state::Server;
 use crate::state::scripting::scripts::CachedScript;
 
@@ -63,27 +64,21 @@ impl<'a> Classifier<'a> {
         request: RawRequest<'a>,
     ) -> CallPlan {
         const OPEN: CallPlan = CallPlan { needs_token: true, is_quick: false };
-        let (Some(name), Some(arg)) = (request.get(1), command.spec.args.first()) else {
-            return OPEN;
-        };
+        let Some(name) = request.get(1) else { return OPEN };
         let is_same = |(index, latest, _): &(usize, &[u8], _)| {
             *index == command.index && same_bytes(latest, name)
         };
         if !self.latest.as_ref().is_some_and(is_same) {
-            // The first argument's declaration shows how it identifies the script.
-            let sha = match arg.name {
-                "sha1" => parse_sha(name),
-                "script" => Some(digest(name)),
-                "function" => {
-                    return CallPlan { is_quick: server.functions.profile.is_quick(), ..OPEN };
-                }
-                _ => None,
-            };
+            if command.spec.has(Properties::RUNS_FUNCTION) {
+                return CallPlan { is_quick: server.functions.profile.is_quick(), ..OPEN };
+            }
+            let has_text = command.spec.has(Properties::RUNS_TEXT);
+            let sha = if has_text { Some(digest(name)) } else { parse_sha(name) };
             let script = sha.and_then(|sha| server.scripts.find(&sha, Millis::ZERO));
             // Analyze an uncached script now. Otherwise the first EVAL of a closed script would
             // take the token and make all open scripts wait.
             let script = script.or_else(|| {
-                let (flags, start) = header::read(name).ok().filter(|_| arg.name == "script")?;
+                let (flags, start) = header::read(name).ok().filter(|_| has_text)?;
                 let mut script = CachedScript::new(sha?, &[], flags, 0);
                 script.proof = prove(table, &name[start..]);
                 Some(Arc::new(script))

@@ -10,7 +10,7 @@ use crate::script::header::ScriptFlags;
 use crate::script::{Interpreter, Script};
 use crate::spec::{
     Arg, Arity, Begin, CmdError, CmdResult, CommandSpec, Find, Flags, Group, KeyFlags, KeySpec,
-    Plan,
+    Plan, Properties,
 };
 use crate::state::clients::client::Counting;
 use crate::state::scripting::scripts::{CachedScript, Form};
@@ -59,14 +59,17 @@ const BASE: CommandSpec = CommandSpec {
     ..CommandSpec::BASE
 };
 
-pub const EVAL: Command =
-    Command::new(CommandSpec { name: "eval", ..BASE }, |cx, args| run_text(cx, args, false));
+pub const EVAL: Command = Command::new(
+    CommandSpec { name: "eval", properties: Properties::RUNS_TEXT, ..BASE },
+    |cx, args| run_text(cx, args, false),
+);
 
 pub const EVALSHA: Command = Command::new(
     CommandSpec {
         name: "evalsha",
         args: ARGS_BY_SHA,
         keys: &[declared(KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::UPDATE), "")],
+        properties: Properties::RUNS_DIGEST,
         ..BASE
     },
     |cx, args| run_known(cx, args, false),
@@ -79,6 +82,7 @@ pub const EVAL_RO: Command = Command::new(
         since: "7.0.0",
         flags: FLAGS.union(Flags::READONLY),
         keys: READ,
+        properties: Properties::RUNS_TEXT,
         ..BASE
     },
     |cx, args| run_text(cx, args, true),
@@ -92,6 +96,7 @@ pub const EVALSHA_RO: Command = Command::new(
         flags: FLAGS.union(Flags::READONLY),
         keys: &[declared(KeyFlags::RO.union(KeyFlags::ACCESS), "")],
         args: ARGS_BY_SHA,
+        properties: Properties::RUNS_DIGEST,
         ..BASE
     },
     |cx, args| run_known(cx, args, true),

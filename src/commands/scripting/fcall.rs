@@ -5,7 +5,7 @@ use super::run::{Program, ScriptArgs, run};
 use crate::commands::{Args, Command, Ctx, Reply};
 use crate::script::Arguments;
 use crate::script::header::ScriptFlags;
-use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group, Plan};
+use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group, Plan, Properties};
 use crate::state::scripting::scripts::Form;
 
 const BASE: CommandSpec = CommandSpec {
@@ -29,6 +29,7 @@ pub const FCALL: Command = Command::new(
         summary: "Invoke a function",
         flags: FLAGS.union(Flags::MAY_REPLICATE),
         keys: WRITTEN,
+        properties: Properties::RUNS_FUNCTION,
         ..BASE
     },
     |cx, args| call(cx, args, false),
@@ -40,6 +41,7 @@ pub const FCALL_RO: Command = Command::new(
         summary: "Invoke a read-only function",
         flags: FLAGS.union(Flags::READONLY),
         keys: READ,
+        properties: Properties::RUNS_FUNCTION,
         ..BASE
     },
     |cx, args| call(cx, args, true),

@@ -8,18 +8,17 @@ use super::cache::parse_sha;
 use crate::commands::Registered;
 use crate::resp::RawRequest;
 use crate::script::header::{self, ScriptFlags};
-use crate::spec::Flags;
+use crate::spec::{Flags, Properties};
 use crate::state::Server;
 
 /// The flags of a request: those of its command, or those of the script that it runs. A script that
 /// is unknown or declares nothing leaves the command's flags as they are.
 pub fn of_request(server: &Server, command: &Registered, request: RawRequest<'_>) -> Flags {
     let script = request.get(1).filter(|_| command.flags.contains(Flags::NO_MANDATORY_KEYS));
-    // The first argument's declaration shows how it identifies the script.
-    let declared = script.zip(command.spec.args.first()).and_then(|(script, arg)| match arg.name {
-        "script" => header::read(script).ok().map(|(flags, _)| flags),
-        "sha1" => server.scripts.flags(&parse_sha(script)?),
-        "function" => server.functions.flags(script),
+    let declared = script.and_then(|script| match command.spec {
+        spec if spec.has(Properties::RUNS_TEXT) => header::read(script).ok().map(|it| it.0),
+        spec if spec.has(Properties::RUNS_DIGEST) => server.scripts.flags(&parse_sha(script)?),
+        spec if spec.has(Properties::RUNS_FUNCTION) => server.functions.flags(script),
         _ => None,
     });
     match declared.filter(|flags| !flags.contains(ScriptFlags::UNDECLARED)) {

@@ -3,7 +3,9 @@
 use super::cache::{ScriptCache, parse_sha};
 use crate::commands::{Args, Command, Ctx, Reply, help};
 use crate::keyspace::Reservations;
-use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group, Merge, Route};
+use crate::spec::{
+    Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group, Merge, Properties, Route,
+};
 use crate::state::scripting::scripts::{Form, Unkillable};
 
 const BASE: CommandSpec = CommandSpec {
@@ -39,6 +41,7 @@ pub const SCRIPT_LOAD: Command = Command::new(
         gateway: Some(Route::Answering(Merge::Any)),
         differs: "It may take effect in the middle of another client's transaction, so that one \
                   EVALSHA there gets NOSCRIPT and a later one finds the script.",
+        properties: Properties::LOADS_SCRIPT,
         ..BASE
     },
     load,
@@ -112,6 +115,7 @@ pub const SCRIPT_FLUSH: Command = Command::new(
         tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
         // A running transaction must not lose a script that it has yet to call.
         plan: crate::spec::Plan::Exclusive,
+        properties: Properties::FLUSHES_SCRIPTS,
         ..BASE
     },
     flush,
@@ -139,6 +143,7 @@ pub const SCRIPT_KILL: Command = Command::new(
         tips: &["request_policy:all_shards", "response_policy:one_succeeded"],
         differs: "Several scripts can run at once. It ends each one that has run for \
                   `busy-reply-threshold` without writing.",
+        properties: Properties::KILLS_SCRIPT,
         ..BASE
     },
     |cx, _| kill_form(cx, Form::Script),

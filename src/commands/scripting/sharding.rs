@@ -16,6 +16,7 @@ use crate::commands::{Args, CallContext, Ctx, NestedCommand};
 use crate::resp::{Encoder, Mark};
 use crate::script::ScriptError;
 use crate::script::header::ScriptFlags;
+use crate::spec::Properties;
 use crate::state::metrics::incompatible::{
     CallConflict, CallOutcome, Conflict, Missed, MissedCalls, Reason,
 };
@@ -29,7 +30,7 @@ const PREFIX_MAX: usize = 1024;
 pub(super) fn note_page(cx: &mut Ctx<'_>, call: &NestedCommand<'_>, reply: &Encoder) {
     let Some(missed) = &mut cx.client.missed_calls else { return };
     let Missed::Deletions(name) = &missed.kind else { return };
-    let is_first_page = call.command.spec.name == "sscan"
+    let is_first_page = call.command.spec.has(Properties::SCANS_SET)
         && call.request.arg(2) == b"0"
         && !call.request.args().skip(3).any(|it| it.eq_ignore_ascii_case(b"MATCH"));
     let has_name = |set: &Set| (0..=name.len().min(PREFIX_MAX)).any(|at| set.contains(&name[at..]));

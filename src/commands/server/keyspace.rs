@@ -7,7 +7,7 @@ use crate::commands::{Args, CallContext, Command, Ctx, Reply};
 use crate::keyspace::Reservations;
 use crate::spec::{
     Arg, Arity, Categories, CmdError, CmdResult, CommandSpec, DatabaseUse, Flags, Group, Merge,
-    Plan, Route,
+    Plan, Properties, Route,
 };
 use crate::state::conditions::Condition;
 use crate::state::control::SnapshotRequest;
@@ -79,6 +79,7 @@ pub const FLUSHDB: Command = Command::new(
         gateway: Some(Route::AllSlots(Merge::Any)),
         differs: "Even with SYNC, a background thread frees most of the memory, so `used_memory` \
                   falls shortly after the reply.",
+        properties: Properties::REPLACES_DATABASE,
         ..CommandSpec::BASE
     },
     flushdb,
@@ -123,6 +124,7 @@ pub const FLUSHALL: Command = Command::new(
         differs: "Even with SYNC, a background thread frees most of the memory, so `used_memory` \
                   falls shortly after the reply. It does not abort a running full sync or AOF \
                   rewrite, and may then save the empty snapshot only after its reply.",
+        properties: Properties::REPLACES_DATABASE,
         ..CommandSpec::BASE
     },
     flushall,
@@ -206,6 +208,7 @@ pub const SWAPDB: Command = Command::new(
         plan: Plan::Exclusive,
         databases: DatabaseUse::NamedFrom(1),
         gateway: Some(Route::First),
+        properties: Properties::REPLACES_DATABASE,
         ..CommandSpec::BASE
     },
     swapdb,

@@ -2,7 +2,7 @@
 
 use crate::commands::scan::{self, Extra};
 use crate::commands::{Args, Command, Ctx, Reply};
-use crate::spec::{CmdResult, CommandSpec, Group, KeyFlags, KeySpec};
+use crate::spec::{CmdResult, CommandSpec, Group, KeyFlags, KeySpec, Properties};
 use crate::types::Set;
 
 pub const SSCAN: Command = Command::new(
@@ -11,6 +11,7 @@ pub const SSCAN: Command = Command::new(
         summary: "Incrementally iterate Set elements",
         group: Group::Set,
         keys: &[KeySpec::one(1, KeyFlags::RO.union(KeyFlags::ACCESS))],
+        properties: Properties::SCANS_SET,
         ..scan::COLLECTION
     },
     sscan,

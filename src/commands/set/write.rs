@@ -4,7 +4,7 @@ use crate::commands::{Args, Command, Ctx, Reply};
 use crate::keyspace::Key;
 use crate::spec::{
     Arg, ArgKind, Arity, CmdError, CmdResult, CommandSpec, Event, Flags, Group, KeyFlags, KeySpec,
-    Plan,
+    Plan, Properties,
 };
 use crate::types::{Collection, Kind, Set};
 
@@ -58,6 +58,7 @@ pub const SREM: Command = Command::new(
         args: &[Arg::key("key"), Arg::string("member").multiple()],
         history: &[("2.4.0", "Accepts multiple `member` arguments.")],
         plan: Plan::Batch,
+        properties: Properties::REMOVES_MEMBERS,
         ..CommandSpec::BASE
     },
     srem,

@@ -9,7 +9,7 @@ use crate::commands::{Args, Command, Ctx, Reply};
 use crate::keyspace::Lifetime;
 use crate::spec::{
     Arg, ArgKind, Arity, Begin, CmdError, CmdResult, CommandSpec, Find, Flags, Group, KeyFlags,
-    KeySpec, Plan, Route,
+    KeySpec, Plan, Properties, Route,
 };
 
 pub const MSET: Command = Command::new(
@@ -25,6 +25,7 @@ pub const MSET: Command = Command::new(
         args: &[Arg::block("key_value", &[Arg::key("key"), Arg::string("value")]).multiple()],
         tips: &["request_policy:multi_shard", "response_policy:all_succeeded"],
         plan: Plan::Batch,
+        properties: Properties::IGNORES_OLD_VALUES,
         ..CommandSpec::BASE
     },
     mset,

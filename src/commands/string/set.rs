@@ -9,7 +9,7 @@ use crate::keyspace::{Key, Lifetime, NewStr};
 use crate::resp::RawRequest;
 use crate::spec::{
     Arg, ArgKind, Arity, CmdError, CmdResult, CommandSpec, Deprecated, Event, Flags, Group,
-    KeyFlags, KeySpec, Plan,
+    KeyFlags, KeySpec, Plan, Properties,
 };
 
 const SET_EVENT: Event = Event::string("set");
@@ -72,6 +72,7 @@ pub const SET: Command = Command::new(
         differs: "An expiry time in the past raises the keyspace events `set`, `expire` and later \
                   `expired`, as in Redis 7.0, where Redis 8.8 raises at most `del`. IFEQ needs \
                   read permission for the key, as in Valkey.",
+        properties: Properties::SETS_STRING,
         ..CommandSpec::BASE
     },
     set,

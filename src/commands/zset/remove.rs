@@ -7,6 +7,7 @@ use crate::commands::{Args, Command, Ctx, Reply};
 use crate::keyspace::Key;
 use crate::spec::{
     Arg, ArgKind, Arity, CmdResult, CommandSpec, Event, Flags, Group, KeyFlags, KeySpec, Plan,
+    Properties,
 };
 use crate::types::{Collection, Zset};
 
@@ -26,6 +27,7 @@ pub const ZREM: Command = Command::new(
         args: &[Arg::key("key"), Arg::string("member").multiple()],
         history: &[("2.4.0", "Accepts multiple elements.")],
         plan: Plan::Batch,
+        properties: Properties::REMOVES_MEMBERS,
         ..CommandSpec::BASE
     },
     zrem,

@@ -14,7 +14,7 @@ use crate::commands::admission::{self, Latest};
 use crate::commands::{Registered, Table};
 use crate::keyspace::Key;
 use crate::resp::{Batch, RawRequest};
-use crate::spec::{DatabaseUse, Flags, Plan};
+use crate::spec::{DatabaseUse, Flags, Plan, Route};
 use crate::state::Server;
 use crate::types::compact::prefetch;
 
@@ -224,7 +224,7 @@ impl Splitter<'_> {
         }
         let is_expected = match self.in_transaction {
             true => command.spec.plan == Plan::Transaction,
-            false => command.spec.name == "multi",
+            false => command.route == Route::Multi,
         };
         is_expected.then(|| self.in_transaction = !self.in_transaction)
     }

@@ -7,7 +7,7 @@ use crate::base::Millis;
 use crate::cluster::ClusterView;
 use crate::commands::admission::confirmation::{self, ReplyKind};
 use crate::commands::admission::{self, AdmissionRequest, Refusal};
-use crate::commands::gateway::{fence, local_reads, rename};
+use crate::commands::gateway::{fence, local_reads};
 use crate::commands::{Ctx, Observers, Registered, Retry, parse_database, reply_limit};
 use crate::engine::clock::Clock;
 use crate::engine::eviction::Allowance;
@@ -19,7 +19,7 @@ use crate::keyspace::Key;
 use crate::replication::WritePosition;
 use crate::resp::{Mark, RawRequest};
 use crate::shard::ReadIndex;
-use crate::spec::{Flags, Group as Family, Plan, Route};
+use crate::spec::{Flags, Group as Family, Plan, Properties, Route};
 use crate::state::ClientFlags;
 use crate::state::conditions::Condition;
 use crate::state::replication::durability::{Requirement, Tenure};
@@ -226,7 +226,7 @@ fn reason_to_defer(cx: &mut Ctx<'_>, step: &Step<'_>, changes: u64) -> Option<Re
     } else if is_changed {
         // The reply of a RENAME's step has the only copy of a value, so no error may replace it.
         step.command
-            .is_none_or(|it| it.spec.name != rename::TAKE.spec.name)
+            .is_none_or(|it| !it.spec.has(Properties::TAKES_VALUE))
             .then_some(Reason::Changed)
     } else if is_redirected {
         is_confirmed.then_some(Reason::Redirect)

@@ -10,12 +10,13 @@ use crate::gateway::part::{Payload, Target};
 use crate::gateway::reply::Reply;
 use crate::gateway::round::Kind;
 use crate::resp::encode_command;
+use crate::spec::Properties;
 
 impl Planner<'_, '_> {
     /// Plans CLIENT LIST, KILL or UNBLOCK, or ACL LOG.
     pub(super) fn ask_every_node(&mut self, call: &Call<'_>) -> Planned {
         let request = call.request;
-        if call.command.spec.container() == "acl" {
+        if call.command.spec.has(Properties::SHOWS_DENIALS) {
             let count = |arg| parse_i64(arg).and_then(|it| usize::try_from(it).ok()).unwrap_or(0);
             let question = match request.get(2) {
                 Some(arg) if arg.eq_ignore_ascii_case(b"reset") => Question::Reset,
@@ -24,9 +25,11 @@ impl Planner<'_, '_> {
             return self.inquire(call, question, &encode_command(&Vec::from_iter(request.args())));
         }
         let Broadcast { encoded, named } = broadcast(request);
-        let question = match call.command.spec.subcommand() {
-            Some("kill") => Question::Kill { named, is_by_address: is_kill_by_address(request) },
-            Some("unblock") => Question::Unblock,
+        let question = match call.command.spec {
+            spec if spec.has(Properties::KILLS_CLIENTS) => {
+                Question::Kill { named, is_by_address: is_kill_by_address(request) }
+            }
+            spec if spec.has(Properties::UNBLOCKS_CLIENT) => Question::Unblock,
             _ => Question::Clients,
         };
         self.inquire(call, question, &encoded)

@@ -40,7 +40,7 @@ use crate::commands::gateway::{check_selection, not_offered};
 use crate::commands::server::slowlog;
 use crate::commands::{Registered, permission};
 use crate::resp::{Encoder, Proto, RawRequest};
-use crate::spec::{CmdError, CmdResult, Flags, Group, Merge, Route};
+use crate::spec::{CmdError, CmdResult, Flags, Group, Merge, Properties, Route};
 use crate::state::clients::client::Selection;
 use crate::state::metrics::incompatible::KeySpan;
 
@@ -249,7 +249,9 @@ impl<'p> Planner<'p, '_> {
                 self.relay(call, Kind::Alone, Target::Home)
             }
             Route::Refused => return Err(not_offered(call.command)),
-            Route::AllShards(merge) if spec.container() == "script" => {
+            Route::AllShards(merge)
+                if spec.has(Properties::FLUSHES_SCRIPTS | Properties::KILLS_SCRIPT) =>
+            {
                 self.manage_scripts(call, merge)
             }
             Route::AllShards(merge) if self.is_sharded() => self.ask_all_shards(call, merge),

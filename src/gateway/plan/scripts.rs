@@ -4,19 +4,18 @@
 use std::sync::Arc;
 
 use super::{Call, Planned, Planner, shards};
-use crate::commands::gateway::is_script_flush;
 use crate::commands::scripting::cache::{ScriptCache, parse_sha};
 use crate::gateway::part::{Payload, Target};
 use crate::gateway::reply::Reply;
 use crate::gateway::round::Kind;
 use crate::resp::encode_command;
-use crate::spec::Merge;
+use crate::spec::{Merge, Properties};
 use crate::state::scripting::scripts::CachedScript;
 
 impl Call<'_> {
     /// Whether the request names a script by its digest, so that a node may lack the script.
     pub(super) fn has_digest(&self) -> bool {
-        matches!(self.command.spec.name, "evalsha" | "evalsha_ro")
+        self.command.spec.has(Properties::RUNS_DIGEST)
     }
 }
 
@@ -50,7 +49,7 @@ impl Planner<'_, '_> {
         }
         let targets = shards(&self.layout.live).into_iter();
         let mut parts: Vec<_> = targets.map(|it| (it, Payload::Request(call.index))).collect();
-        if is_script_flush(call.command) {
+        if call.command.spec.has(Properties::FLUSHES_SCRIPTS) {
             // Send the client's own request, so that all nodes reject invalid arguments.
             let others = self.flushes_of_other_nodes().into_iter();
             parts.extend(others.map(|(target, _)| (target, Payload::Request(call.index))));
@@ -71,9 +70,9 @@ impl Planner<'_, '_> {
     pub(super) fn note_script(&self, call: &Call<'_>) -> Option<Arc<CachedScript>> {
         let cx = &*self.cx;
         let request = call.request;
-        let (text, is_loaded) = match call.command.spec.name {
-            "eval" | "eval_ro" => (request.arg(1), false),
-            "script|load" => (request.arg(2), true),
+        let (text, is_loaded) = match call.command.spec {
+            spec if spec.has(Properties::RUNS_TEXT) => (request.arg(1), false),
+            spec if spec.has(Properties::LOADS_SCRIPT) => (request.arg(2), true),
             _ if call.has_digest() => {
                 return cx.server.scripts.find(&parse_sha(request.arg(1))?, cx.now);
             }

@@ -7,7 +7,7 @@ use crate::commands::gateway::rename::NOT_EVICTABLE;
 use crate::commands::gateway::sharding::{conflict_of, keys_of};
 use crate::commands::scripting::UNKNOWN_SCRIPT;
 use crate::gateway::round::Kind;
-use crate::spec::{CmdError, CmdResult, Group, Route};
+use crate::spec::{CmdError, CmdResult, Group, Properties, Route};
 use crate::state::metrics::incompatible::{Conflict, KeySpan, Reason};
 
 impl Call<'_> {
@@ -63,7 +63,7 @@ impl Planner<'_, '_> {
         let spec = call.command.spec;
         let is_across = call.command.route == Route::Keys
             && spec.group != Group::Scripting
-            && spec.name != "rename"
+            && !spec.has(Properties::RENAMES)
             && call.keys().spans_slots();
         // A request that must wait for the next round is planned again.
         if is_across && self.round.admits(kind) {

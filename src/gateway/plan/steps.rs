@@ -13,7 +13,7 @@ use crate::gateway::reply::{Reply, STEPWISE_ADVICE};
 use crate::gateway::round::Kind;
 use crate::gateway::steps::{DeletingScript, Keys, Rehearsal, Rename, Step, Steps, Verdict};
 use crate::resp::OwnedRequest;
-use crate::spec::{CmdError, CmdResult, Flags};
+use crate::spec::{CmdError, CmdResult, Flags, Properties};
 use crate::state::scripting::scripts::CachedScript;
 
 /// The index of a step, which is not in the batch of the client's requests.
@@ -64,7 +64,7 @@ impl<'p> Planner<'p, '_> {
             Some(script) if is_stepwise => Ok(self.begin_script(call, script)),
             Some(_) => Err(advice()),
             // It may be a deleting script. The client loads it, and tries again.
-            None if is_stepwise && call.command.spec.name == "evalsha" => Err(UNKNOWN_SCRIPT),
+            None if is_stepwise && call.has_digest() => Err(UNKNOWN_SCRIPT),
             None => Err(cross_slot),
         }
     }
@@ -72,7 +72,7 @@ impl<'p> Planner<'p, '_> {
     /// Whether this is a RENAME that may run in steps. They can lose an acknowledged value, so the
     /// durability guarantee rules them out.
     fn is_rename_for_steps(&self, call: &Call<'_>) -> bool {
-        call.command.spec.name == "rename"
+        call.command.spec.has(Properties::RENAMES)
             && self.allows_steps()
             && !self.cx.settings.deployment().is_durable_when_sharded()
     }
@@ -80,7 +80,7 @@ impl<'p> Planner<'p, '_> {
     /// Plans a KEYS as a whole SCAN, which is right even while slots move. Returns `None` for any
     /// other request, and if it must go to each shard instead.
     pub(super) fn plan_keys(&mut self, call: &Call<'_>) -> Option<Planned> {
-        if call.command.spec.name != "keys" || !self.allows_steps() {
+        if !call.command.spec.has(Properties::MATCHES_KEYS) || !self.allows_steps() {
             return None;
         }
         let keys = Keys::new(call.request.arg(1), self.cx)?;
@@ -162,5 +162,6 @@ impl<'p> Planner<'p, '_> {
 }
 
 fn is_writable_eval(call: &Call<'_>) -> bool {
-    matches!(call.command.spec.name, "eval" | "evalsha")
+    call.command.spec.has(Properties::RUNS_TEXT | Properties::RUNS_DIGEST)
+        && !call.command.flags.contains(Flags::READONLY)
 }

@@ -12,14 +12,14 @@ use super::{Call, Modes, Nature, OK, Planned, Planner, may_write, session_effect
 use crate::base::Slot;
 use crate::commands::Registered;
 use crate::commands::gateway::sharding::needs_all_shards;
-use crate::commands::gateway::{CROSS_SLOT, check_nested, is_script_flush};
+use crate::commands::gateway::{CROSS_SLOT, check_nested};
 use crate::gateway::effect::Effect;
 use crate::gateway::outcome::Class;
 use crate::gateway::part::{Block, Payload, Target};
 use crate::gateway::reply::{Element, Reply, SplitElement};
 use crate::gateway::round::Kind;
 use crate::gateway::steps::{Epilogue, Steps};
-use crate::spec::{CmdError, CmdResult, Flags, Group, Route};
+use crate::spec::{CmdError, CmdResult, Flags, Group, Properties, Route};
 use crate::state::metrics::incompatible::{Conflict, KeySpan, Reason};
 
 const NOT_SPLIT: CmdError = CmdError::text(
@@ -278,7 +278,7 @@ impl Planner<'_, '_> {
             }
             transaction.flags |= command.flags;
             transaction.has_only_reads &= Class::of(command) == Class::Read;
-            transaction.flushes_scripts |= is_script_flush(command);
+            transaction.flushes_scripts |= command.spec.has(Properties::FLUSHES_SCRIPTS);
         }
         Ok(self.confirm_queued())
     }

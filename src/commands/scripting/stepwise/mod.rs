@@ -14,7 +14,7 @@ use crate::commands::{Registered, Table};
 use crate::resp::RawRequest;
 use crate::script::Cleanup;
 use crate::script::header::ScriptFlags;
-use crate::spec::CmdResult;
+use crate::spec::{CmdResult, Properties, Route};
 use crate::state::scripting::scripts::CachedScript;
 
 /// The index of a call's first key.
@@ -25,10 +25,11 @@ const FIRST_KEY: usize = 3;
 /// in RESP2 and RESP3, and each write replies with the number of things that it has removed.
 #[must_use]
 pub fn cleanup_by(command: &Registered) -> Option<Cleanup> {
-    match command.spec.name {
-        "scan" | "keys" => Some(Cleanup::Listing),
-        "del" | "unlink" => Some(Cleanup::Deletion),
-        "srem" | "zrem" | "hdel" => Some(Cleanup::Removal),
+    match command.spec {
+        _ if command.route == Route::Scan => Some(Cleanup::Listing),
+        spec if spec.has(Properties::MATCHES_KEYS) => Some(Cleanup::Listing),
+        spec if spec.has(Properties::DELETES_KEYS) => Some(Cleanup::Deletion),
+        spec if spec.has(Properties::REMOVES_MEMBERS) => Some(Cleanup::Removal),
         _ => None,
     }
 }

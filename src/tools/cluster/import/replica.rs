@@ -12,11 +12,10 @@ use super::listener::{Listener, Pending};
 use crate::commands::{Table, keys};
 use crate::resp::client::encode_command;
 use crate::resp::{Batch, Limits, Parser, RawRequest, Value};
+use crate::spec::Properties;
 use crate::tools::client::{Address, Info, Link, Login, REPLY_LIMIT, ToolError};
 use crate::tools::cluster::snapshot;
 
-/// Commands that change keys without naming them.
-const WHOLE_DATABASE: [&str; 3] = ["flushall", "flushdb", "swapdb"];
 /// A primary starts its stream only after an acknowledgement, so one is sent this often.
 const ACK_INTERVAL: Duration = Duration::from_millis(50);
 /// The most snapshot chunks that may wait to be decoded.
@@ -173,7 +172,7 @@ fn record_changed(
 ) -> Result<(), ToolError> {
     let found = Table::get().find_named_in(request);
     match found.filter(|command| command.spec.arity.accepts(request.len())) {
-        Some(command) if WHOLE_DATABASE.contains(&command.spec.name) => {
+        Some(command) if command.spec.has(Properties::REPLACES_DATABASE) => {
             pending.lock().record_all_changed("a database of the source was flushed or swapped");
         }
         Some(command) => {
