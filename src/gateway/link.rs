@@ -9,7 +9,7 @@ use super::part::{END_OF_HINT, Payload, least};
 use super::remote::Remote;
 use super::reply::ABORTED;
 use crate::base::{Millis, NodeId};
-use crate::commands::gateway::fence::is_busy;
+use crate::commands::gateway::refusals::is_busy;
 use crate::resp::scanner::{self, KILLED, Malformed, REFUSAL};
 use crate::resp::{Batch, Encoder, Parsed, Proto, encode_command};
 use crate::state::scripting::scripts::CachedScript;
@@ -48,7 +48,7 @@ pub(super) enum Event<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum TrackingRequest {
     /// Turns tracking on with the client's options. The node may have them already, because the
-    /// router repeats this request behind each fence.
+    /// router repeats this request behind each halt.
     Start,
     /// The same, if the node itself reports the gap that ends with this request.
     Resume,
@@ -103,7 +103,7 @@ pub(crate) struct Link<T> {
     pub(super) answered: Option<usize>,
     /// The version of the client's state that was last sent to the node.
     state_version: u64,
-    is_fenced: bool,
+    is_halted: bool,
     has_hints: bool,
     awaited: VecDeque<Awaited>,
     /// The number of [`Awaited::Resubscription`] in `awaited`.
@@ -128,7 +128,7 @@ impl<T: Default> Link<T> {
             watches: false,
             answered: None,
             state_version: 0,
-            is_fenced: false,
+            is_halted: false,
             has_hints: false,
             awaited: VecDeque::new(),
             resubscriptions: 0,
@@ -187,7 +187,7 @@ impl<T: Default> Link<T> {
         }
     }
 
-    /// Sends an encoded CLIENT TRACKING. If the node refuses it, the fence also stops the requests
+    /// Sends an encoded CLIENT TRACKING. If the node refuses it, the halt also stops the requests
     /// behind it.
     #[cold]
     pub(super) fn track(&mut self, request: &[u8], purpose: TrackingRequest) {
@@ -334,13 +334,13 @@ impl<T: Default> Link<T> {
         ]);
     }
 
-    /// Sends PEER RESUME if the session is fenced, that is, refuses all requests since an earlier
-    /// refusal. A session that has rejected the client's state stays fenced, because requests could
+    /// Sends PEER RESUME if the session is halted, that is, refuses all requests since an earlier
+    /// refusal. A session that has rejected the client's state stays halted, because requests could
     /// otherwise run in the wrong database.
     #[inline]
     fn resume(&mut self) {
-        if self.is_fenced && !self.is_rejected() {
-            self.is_fenced = false;
+        if self.is_halted && !self.is_rejected() {
+            self.is_halted = false;
             self.command(&[b"RESUME"]);
         }
     }
@@ -453,8 +453,8 @@ impl<T: Default> Link<T> {
             b'>' => return Ok(Some(Event::Push(frame))),
             kind if kind == KILLED[0] => return Err(Malformed),
             REFUSAL => {
-                self.is_fenced = true;
-                // The fence also stops a CLIENT TRACKING in flight, so it must follow PEER RESUME.
+                self.is_halted = true;
+                // The halt also stops a CLIENT TRACKING in flight, so it must follow PEER RESUME.
                 self.remote.will_track &= self.remote.tracks;
             }
             _ => {}

@@ -5,7 +5,7 @@
 //! number, so a pipeline into a migrating slot is not sent again in full for each of its requests.
 
 use crate::base::{Millis, NodeId};
-use crate::commands::gateway::fence::FENCED_TEXT;
+use crate::commands::gateway::refusals::HALTED_TEXT;
 use crate::resp::scanner;
 
 /// This many redirects in a row are followed without a pause: MOVED, then ASK.
@@ -33,7 +33,7 @@ pub(super) enum Cause {
     Change,
     /// This node is unavailable. `None` stands for slots without an owner.
     Outage(Option<NodeId>),
-    /// The next attempt removes the cause: it supplies a missing script, or lifts the fence.
+    /// The next attempt removes the cause: it supplies a missing script, or ends the halt.
     Removable,
 }
 
@@ -64,7 +64,7 @@ impl Refusal {
             None if matches!(code, "LOADING" | "CLUSTERDOWN" | "MASTERDOWN") => {
                 Cause::Outage(Some(from))
             }
-            None if reason == FENCED_TEXT => Cause::Removable,
+            None if reason == HALTED_TEXT => Cause::Removable,
             None => Cause::Change,
         };
         Refusal { ends_service: code != "TRYAGAIN", reason, cause, node: Some(from) }

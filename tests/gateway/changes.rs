@@ -87,13 +87,13 @@ fn migrations_only_delay_a_pipeline_and_a_blocked_client() {
 }
 
 #[test]
-fn fence_keeps_the_order_in_a_half_moved_slot() {
+fn halt_keeps_the_order_in_a_half_moved_slot() {
     let nodes = gateway::primaries(&[]).nodes;
     let [target, _, source] = [0, 1, 2].map(|at| nodes[at].client().run("CLUSTER MYID").text());
     nodes[0].client().check(&format!("CLUSTER SETSLOT {SLOT_A} IMPORTING {source} => +OK"));
     let mut own = nodes[2].client();
     own.check(&format!("SET a 1 => +OK\nCLUSTER SETSLOT {SLOT_A} MIGRATING {target} => +OK"));
-    // The source refuses the MGET, and then fences the session: it refuses the following SET too,
+    // The source refuses the MGET, and then halts the session: it refuses the following SET too,
     // which would otherwise run before the MGET is retried.
     let mut waiting = client(&nodes[1]);
     send(&mut waiting, "SET {a}new 2\nMGET a {a}new\nSET a 3");

@@ -16,6 +16,8 @@ const RETIRED: &[(&str, &str)] = &[
     ("by chance", "random"),
     ("courier", "MIGRATE client, key writer"),
     ("errand", "request"),
+    ("fence of the node majority", "node majority rule"),
+    ("fenced session", "halted session"),
     ("folder", "directory"),
     ("full copies", "full syncs"),
     ("full copy", "full sync"),

@@ -255,7 +255,7 @@ impl<'a> Inventory<'a> {
         self.members.iter().any(|member| member.entry.id == id && member.is_kept)
     }
 
-    /// Whether all live nodes apply the fence of the node majority.
+    /// Whether all live nodes apply the node majority rule.
     pub fn has_node_majority(&self) -> bool {
         self.live().all(|node| node.local.has_node_majority)
     }

@@ -187,8 +187,8 @@ impl<'a> Outage<'a> {
     }
 
     /// Whether no live primary has heard from the dead one for a node timeout, and so granted it a
-    /// lease. With the fence, the same must hold for all live nodes. A node without an address
-    /// counts as failing at once, so its timeout has yet to pass.
+    /// lease. With the node majority rule, the same must hold for all live nodes. A node without an
+    /// address counts as failing at once, so its timeout has yet to pass.
     fn has_lease_ended(&self) -> bool {
         let has_timed_out = self.dead_for >= self.side.node_timeout;
         let grants = |node: &&Status| node.me.has_slots() || self.side.majority.of_nodes;

@@ -11,13 +11,13 @@ use crate::cluster::survival::{Count, Quorum};
 /// The majorities that the live nodes have.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Majority {
-    /// The live primaries are a majority, and pass the fence if they apply it. So they can elect a
-    /// replica.
+    /// The live primaries are a majority, and pass the node majority rule if they apply it. So they
+    /// can elect a replica.
     pub of_primaries: bool,
     /// The same holds if each displaced node and its replacement count as one live node.
     pub with_namesakes: bool,
     /// More than half of all nodes are live, and one of them is a primary. The other primaries are
-    /// dead and apply the fence of the node majority, so they cannot have a lease.
+    /// dead and apply the node majority rule, so they cannot have a lease.
     pub of_nodes: bool,
 }
 
@@ -40,15 +40,16 @@ impl Majority {
         let all = Count { primaries: primaries.len(), nodes: all_nodes };
         let displaced = inventory.members.iter().filter(|it| it.is_displaced).count();
         let all_names = Count { nodes: all.nodes - displaced, ..all };
-        // The other side of a partition can replace the live primaries if these apply the fence.
-        let has_fence = inventory.live_owners().all(|node| node.local.has_node_majority);
-        let is_fenced = inventory.has_node_majority()
-            && primaries.iter().all(|it| it.is_live() || announces_fence(inventory, it));
+        // The other side of a partition can replace the live primaries if these apply the node
+        // majority rule.
+        let has_node_majority = inventory.live_owners().all(|node| node.local.has_node_majority);
+        let applies_rule = inventory.has_node_majority()
+            && primaries.iter().all(|it| it.is_live() || announces_node_majority(inventory, it));
         let is_decided = primaries.iter().all(|it| it.is_live() || it.is_dead());
         Majority {
-            of_primaries: Quorum::to_serve(all, has_fence).is_met_by(live),
-            with_namesakes: Quorum::to_serve(all_names, has_fence).is_met_by(named),
-            of_nodes: is_fenced && is_decided && Quorum::to_take_over(all).is_met_by(live),
+            of_primaries: Quorum::to_serve(all, has_node_majority).is_met_by(live),
+            with_namesakes: Quorum::to_serve(all_names, has_node_majority).is_met_by(named),
+            of_nodes: applies_rule && is_decided && Quorum::to_take_over(all).is_met_by(live),
         }
     }
 
@@ -58,9 +59,9 @@ impl Majority {
     }
 }
 
-/// Whether the latest frame that a live node has from a primary announced the fence. If all their
-/// frames are from before their restarts, the order is unknown, so none may deny it.
-fn announces_fence(inventory: &Inventory<'_>, primary: &Member<'_>) -> bool {
+/// Whether the latest frame that a live node has from a primary announced the node majority rule.
+/// If all their frames are from before their restarts, the order is unknown, so none may deny it.
+fn announces_node_majority(inventory: &Inventory<'_>, primary: &Member<'_>) -> bool {
     let entries = || inventory.entries_of(primary.entry.id);
     match entries().filter(|it| it.silent_for.is_some()).min_by_key(|it| it.silent_for) {
         Some(latest) => latest.has_node_majority,

@@ -66,7 +66,7 @@ pub struct Entry {
     /// The floor of a failing primary, and the milliseconds since it is known to have been in
     /// force.
     pub floor: Option<(Floor, u64)>,
-    /// The node's last frame announced the fence of the node majority, or did not. Neither is set
+    /// The node's last frame announced the node majority rule, or did not. Neither is set
     /// if no frame is known.
     pub has_node_majority: bool,
     pub lacks_node_majority: bool,
@@ -93,8 +93,8 @@ impl Entry {
             is_connected: node.is_me() || node.gossip.outbound.is_some(),
             silent_for: node.gossip.has_sent_heartbeat.then_some(silence.0),
             floor: floor.map(|known| (known.floor.clone(), now.since(known.at).0)),
-            has_node_majority: node.gossip.has_fence == Some(true),
-            lacks_node_majority: node.gossip.has_fence == Some(false),
+            has_node_majority: node.gossip.has_node_majority == Some(true),
+            lacks_node_majority: node.gossip.has_node_majority == Some(false),
         }
     }
 
@@ -149,7 +149,7 @@ pub struct Local {
     /// That setting is in force on a single shard, so the node takes the steps `DiscardData` and
     /// `RestartEmpty`.
     pub restarts_empty: bool,
-    /// The node applies the fence.
+    /// The node applies the node majority rule.
     pub has_node_majority: bool,
     /// `min-replicas-to-ack`.
     pub replicas_to_ack: u32,

@@ -14,7 +14,7 @@
 //! more than half of the other voters must answer pings that carry its new claim. Until then it
 //! grants no leases.
 //!
-//! In a sharded cache, the grants must also pass [the fence](Quorum), for
+//! In a sharded cache, the grants must also pass [the node majority rule](Quorum), for
 //! which those of replicas count too. The autopilot's takeover then needs a confirmation as well,
 //! and more than half of all nodes can give either one.
 //!
@@ -29,7 +29,7 @@
 use tracing::{info, warn};
 
 use super::KEY;
-use super::quorum::{self, are_primaries_fenced, lacks_fence};
+use super::quorum::{self, do_primaries_need_nodes, lacks_node_majority};
 use crate::base::{Epoch, Millis, NodeId};
 use crate::cluster::context::Context;
 use crate::cluster::gossip::{Bus, can_be_pinged, lease_grant};
@@ -122,7 +122,7 @@ impl Lease {
 
     /// Records that this node has won the election to replace the primary `over`.
     pub(super) fn on_elected(&mut self, cx: &mut Context, over: NodeId) {
-        let counts_nodes = are_primaries_fenced(cx);
+        let counts_nodes = do_primaries_need_nodes(cx);
         self.await_confirmation(
             cx,
             Unconfirmed { over, is_elected: true, counts_nodes, claimed_at: None },
@@ -133,8 +133,8 @@ impl Lease {
     /// That needs a confirmation only if most nodes can give it, because the other primaries may be
     /// lost too.
     pub fn on_takeover(&mut self, cx: &mut Context, over: NodeId) {
-        let is_known_unfenced = cx.table.get(over).is_some_and(lacks_fence);
-        if are_primaries_fenced(cx) && !is_known_unfenced {
+        let is_known_to_lack_it = cx.table.get(over).is_some_and(lacks_node_majority);
+        if do_primaries_need_nodes(cx) && !is_known_to_lack_it {
             self.await_confirmation(
                 cx,
                 Unconfirmed { over, is_elected: false, counts_nodes: true, claimed_at: None },
@@ -271,9 +271,9 @@ impl Lease {
         }
     }
 
-    /// Pings the voters and this node's replicas after lease expiry, or all nodes with the fence.
-    /// It repeats that for those whose answer granted no lease. A node without a link is pinged
-    /// when it connects.
+    /// Pings the voters and this node's replicas after lease expiry, or all nodes with the node
+    /// majority rule. It repeats that for those whose answer granted no lease. A node without a
+    /// link is pinged when it connects.
     fn ping_after_expiry(&mut self, cx: &mut Context, bus: &mut Bus) {
         let now = cx.now;
         let who = match grants_needed(cx) {
@@ -338,8 +338,9 @@ fn other_voters(cx: &Context) -> impl Iterator<Item = &Node> {
     cx.table.iter().filter(|node| node.is_voter() && !node.is_me())
 }
 
-/// The time from which grants can renew an expired lease. With the fence, the outage may last while
-/// the same nodes keep answering, and their old grants would give a lease that has already ended.
+/// The time from which grants can renew an expired lease. With the node majority rule, the outage
+/// may last while the same nodes keep answering, and their old grants would give a lease that has
+/// already ended.
 fn fresh_since(cx: &Context, expired: LeaseExpired) -> Millis {
     match cx.settings.deployment.needs_node_majority() {
         true => expired.since.max(cx.now.since(cx.settings.half_timeout())),

@@ -17,7 +17,7 @@ pub(super) fn count(cx: &Context, counts: impl Fn(&Node) -> bool) -> Count {
     count
 }
 
-/// Counting the nodes takes a pass over the table, which only the fence needs.
+/// Counting the nodes takes a pass over the table, which only the node majority rule needs.
 fn all(cx: &Context, counts_nodes: bool) -> Count {
     let nodes = if counts_nodes { removal::counted_nodes(cx) } else { 0 };
     Count { primaries: cx.table.size(), nodes }
@@ -25,8 +25,8 @@ fn all(cx: &Context, counts_nodes: bool) -> Count {
 
 /// The quorum with which a node serves.
 pub(super) fn to_serve(cx: &Context) -> Quorum {
-    let has_fence = cx.settings.deployment.needs_node_majority();
-    Quorum::to_serve(all(cx, has_fence), has_fence)
+    let has_node_majority = cx.settings.deployment.needs_node_majority();
+    Quorum::to_serve(all(cx, has_node_majority), has_node_majority)
 }
 
 /// More than half of all nodes, with a primary other than this node.
@@ -88,14 +88,14 @@ pub(super) fn granted_by_members_at(cx: &Context) -> Option<Millis> {
     )
 }
 
-/// Whether this node applies the fence, and no primary is known to lack it. Only then can most
-/// nodes stand in for most primaries.
-pub(super) fn are_primaries_fenced(cx: &Context) -> bool {
+/// Whether this node applies the node majority rule, and no primary is known to lack it. Only then
+/// can most nodes stand in for most primaries.
+pub(super) fn do_primaries_need_nodes(cx: &Context) -> bool {
     cx.settings.deployment.needs_node_majority()
-        && !cx.table.iter().any(|it| it.is_voter() && lacks_fence(it))
+        && !cx.table.iter().any(|it| it.is_voter() && lacks_node_majority(it))
 }
 
-/// Whether a peer is known to lack the fence.
-pub(super) fn lacks_fence(node: &Node) -> bool {
-    node.gossip.has_sent_heartbeat && node.gossip.has_fence == Some(false)
+/// Whether a peer is known to lack the node majority rule.
+pub(super) fn lacks_node_majority(node: &Node) -> bool {
+    node.gossip.has_sent_heartbeat && node.gossip.has_node_majority == Some(false)
 }

@@ -102,7 +102,7 @@ bitflags! {
         const SHARD_MESSAGES = 1 << 15;
         /// The sender's shard keeps its slots in its log, and understands transfer messages.
         const SLOT_LOG = 1 << 12;
-        /// The sender applies the fence of the node majority. A redpoll
+        /// The sender applies the node majority rule. A redpoll
         /// flag.
         const NODE_MAJORITY = 1 << 13;
         /// The heartbeat omits the addresses or zone that the sender announces for clients. Also

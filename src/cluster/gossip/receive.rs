@@ -260,8 +260,8 @@ pub fn apply_header(cx: &mut Context, sender: NodeId, header: &Header) {
     }
     node.replication_offset = header.offset;
     node.claims_slots = header.primary.is_none() && !header.slots.is_empty();
-    let has_fence = header.message_flags.contains(MessageFlags::NODE_MAJORITY);
-    let is_fence_new = node.has_fence.replace(has_fence) != Some(has_fence);
+    let has_node_majority = header.message_flags.contains(MessageFlags::NODE_MAJORITY);
+    let is_rule_new = node.has_node_majority.replace(has_node_majority) != Some(has_node_majority);
     node.healthy_at = header.cluster_ok.then_some(now);
     if header.message_flags.contains(MessageFlags::BUSY) {
         node.busy_at = Some(now);
@@ -279,7 +279,7 @@ pub fn apply_header(cx: &mut Context, sender: NodeId, header: &Header) {
     {
         failure::clear_failure(cx, sender);
     }
-    if is_fence_new && cx.settings.deployment.needs_node_majority() {
+    if is_rule_new && cx.settings.deployment.needs_node_majority() {
         cx.save_without_view();
     }
 }

@@ -1,8 +1,8 @@
 //! The number of nodes for the node majority, while nodes are being forgotten.
 //!
-//! A majority of all nodes excludes the fence's half only if both sides of a partition count the
-//! same nodes. So a forgotten node still counts until every primary has forgotten it too. Each ping
-//! names the forgotten nodes, so the answer to a later ping shows that.
+//! A majority of all nodes excludes the node majority rule's half only if both sides of a partition
+//! count the same nodes. So a forgotten node still counts until every primary has forgotten it too.
+//! Each ping names the forgotten nodes, so the answer to a later ping shows that.
 
 use super::{Bus, KEY};
 use crate::base::NodeId;

@@ -203,10 +203,10 @@ impl Machine {
         if settings.kept_bus_port() != self.cx.settings.kept_bus_port() {
             self.cx.save_durably();
         }
-        let changes_fence = settings.deployment.needs_node_majority()
+        let changes_rule = settings.deployment.needs_node_majority()
             != self.cx.settings.deployment.needs_node_majority();
         self.cx.settings = settings;
-        if changes_fence {
+        if changes_rule {
             self.bus.send_pongs(&mut self.cx, |_| true);
         }
         self.bus.announce(&mut self.cx);

@@ -139,7 +139,7 @@ impl Machine {
         nodes_conf::add_bus_port(&mut text, self.cx.settings.kept_bus_port());
         nodes_conf::add_lineage(&mut text, &self.cx.dataset.lineage);
         if self.cx.settings.deployment.needs_node_majority() {
-            nodes_conf::add_fences(&mut text, &self.cx.table);
+            nodes_conf::add_node_majorities(&mut text, &self.cx.table);
         }
         text
     }

@@ -134,7 +134,8 @@ pub enum Cause {
     TooFewVotes { live: usize, needed: usize },
     /// No node can take the shard's slots.
     LostShard,
-    /// The fence: a cache has most of its primaries, but neither all of them nor half of its nodes.
+    /// The node majority rule: a cache has most of its primaries, but neither all of them nor half
+    /// of its nodes.
     NodeMinority { live: usize, all: usize },
     /// Half or more of the primaries are down, and the other nodes may not replace them.
     PrimaryMinority { live: usize, all: usize },
@@ -146,7 +147,7 @@ pub struct Cluster<P> {
     pub rule: Rule,
     pub shards: Vec<Shard<P>>,
     /// The nodes that can replace no primary: those of shards without slots, and replicas with
-    /// `cluster-replica-no-failover`. They count for the fence.
+    /// `cluster-replica-no-failover`. They count for the node majority rule.
     pub spares: Vec<Node<P>>,
 }
 
@@ -245,9 +246,9 @@ impl<P> Cluster<P> {
     }
 
     /// Checks that `count` is a quorum with which to serve.
-    fn check_quorum(&self, count: Count, has_fence: bool) -> Result<(), Cause> {
+    fn check_quorum(&self, count: Count, has_node_majority: bool) -> Result<(), Cause> {
         let (live, all) = (self.live(), self.all());
-        let quorum = Quorum::to_serve(all, has_fence);
+        let quorum = Quorum::to_serve(all, has_node_majority);
         if quorum.is_met_by(count) {
             Ok(())
         } else if quorum.has_enough_primaries(count) {
@@ -257,8 +258,8 @@ impl<P> Cluster<P> {
         }
     }
 
-    fn by_primaries(&self, shard: &Shard<P>, has_fence: bool) -> Result<Outcome, Cause> {
-        self.check_quorum(self.live(), has_fence)?;
+    fn by_primaries(&self, shard: &Shard<P>, has_node_majority: bool) -> Result<Outcome, Cause> {
+        self.check_quorum(self.live(), has_node_majority)?;
         if !shard.primary.has_data() && shard.replicas.iter().any(Node::has_data) {
             Ok(Outcome::Elects)
         } else if shard.primary.is_live() {

@@ -1,9 +1,9 @@
 //! The quorums: how many primaries, nodes or members a side of a partition needs in order to act.
 //!
-//! A node needs a majority of the primaries. In a sharded cache, it also applies *the fence*:
-//! unless it has all primaries, it needs at least half of all nodes. More than half of all nodes,
-//! with at least one primary, therefore share a node with every such quorum, and can replace the
-//! other primaries.
+//! A node needs a majority of the primaries. In a sharded cache, it also applies *the node majority
+//! rule*: unless it has all primaries, it needs at least half of all nodes. More than half of all
+//! nodes, with at least one primary, therefore share a node with every such quorum, and can replace
+//! the other primaries.
 
 /// The least number that is more than half of `all`.
 #[must_use]
@@ -37,13 +37,13 @@ pub struct Quorum {
 impl Quorum {
     /// The quorum with which nodes serve and elect, in a cluster of `all` nodes.
     #[must_use]
-    pub fn to_serve(all: Count, has_fence: bool) -> Quorum {
-        let nodes = if has_fence { all.nodes.div_ceil(2) } else { 0 };
+    pub fn to_serve(all: Count, has_node_majority: bool) -> Quorum {
+        let nodes = if has_node_majority { all.nodes.div_ceil(2) } else { 0 };
         Quorum { primaries: majority_of(all.primaries), nodes, all_primaries: all.primaries }
     }
 
-    /// The quorum with which the autopilot replaces primaries that apply the fence: more than half
-    /// of all nodes, with a primary.
+    /// The quorum with which the autopilot replaces primaries that apply the node majority rule:
+    /// more than half of all nodes, with a primary.
     #[must_use]
     pub fn to_take_over(all: Count) -> Quorum {
         Quorum { primaries: 1, nodes: majority_of(all.nodes), all_primaries: usize::MAX }

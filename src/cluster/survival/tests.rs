@@ -36,9 +36,9 @@ fn all_clusters() -> Vec<Cluster<usize>> {
                 rules.extend((sizes.len() == 1).then_some(Rule::SingleShardCache { acks }));
             }
             clusters.extend(rules.into_iter().map(|rule| cluster(rule, &sizes, 0)));
-            // Only the fence counts spares.
-            let fenced = |spares| cluster(Rule::Cache, &sizes, spares);
-            clusters.extend((0..=NODES_MAX - members).map(fenced));
+            // Only the node majority rule counts spares.
+            let with_spares = |spares| cluster(Rule::Cache, &sizes, spares);
+            clusters.extend((0..=NODES_MAX - members).map(with_spares));
         }
     }
     clusters

@@ -128,9 +128,9 @@ pub struct GossipState {
     pub lease_grant: Option<LeaseGrant>,
     /// Its latest frame claimed slots as a primary, whether or not the claim is valid.
     pub claims_slots: bool,
-    /// Whether its latest frame announced the fence of the node majority. A cache saves this for
+    /// Whether its latest frame announced the node majority rule. A cache saves this for
     /// the primaries, so the frame may be from before this node's start.
-    pub has_fence: Option<bool>,
+    pub has_node_majority: Option<bool>,
     /// When the node last reported that it is applying a long command.
     pub busy_at: Option<Millis>,
     /// When the node last reported the progress of its full sync.

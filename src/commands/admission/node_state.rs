@@ -1,7 +1,7 @@
 //! Admission checks on the node's state: memory, disk, replication, loading and pauses.
 
 use super::Refusal;
-use crate::commands::gateway::fence;
+use crate::commands::gateway::refusals;
 use crate::commands::{Ctx, Registered, autopilot};
 use crate::spec::{CmdError, CmdResult, Flags};
 use crate::state::conditions::{Condition, Obstacle};
@@ -93,7 +93,7 @@ pub(super) fn check(cx: &Ctx<'_>, command: &Registered, flags: Flags) -> Result<
             && is_paused(flags, Condition::PAUSE_WRITES);
         return if is_held { Err(Refusal::Paused) } else { Ok(()) };
     }
-    let flags = fence::checked_flags(cx, command, flags);
+    let flags = refusals::checked_flags(cx, command, flags);
     debug_is_enabled(cx, command).map_err(Refusal::Condition)?;
     for check in CHECKS.iter().filter(|check| cx.conditions.intersects(check.on)) {
         (check.run)(cx, flags).map_err(Refusal::Condition)?;

@@ -3,9 +3,9 @@
 
 pub mod clients;
 pub mod cursor;
-pub mod fence;
 pub mod local_reads;
 pub mod peer;
+pub mod refusals;
 pub mod rename;
 pub mod scan;
 pub mod scope;

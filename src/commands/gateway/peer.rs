@@ -231,7 +231,7 @@ pub const STATE: Command = Command::new(
     |cx, args| {
         check_session(cx)?;
         // On failure, refuse the following requests: they could run in the wrong database.
-        state(cx, args).inspect_err(|_| cx.client.set(ClientFlags::FENCED, true))
+        state(cx, args).inspect_err(|_| cx.client.set(ClientFlags::HALTED, true))
     },
 );
 
@@ -288,7 +288,7 @@ pub const RESUME: Command = Command::new(
     },
     |cx, _| {
         check_session(cx)?;
-        cx.client.set(ClientFlags::FENCED, false);
+        cx.client.set(ClientFlags::HALTED, false);
         Ok(Reply::Ok)
     },
 );

@@ -1,7 +1,7 @@
 //! SCAN for a gateway client: slot by slot, with a cursor that every gateway can continue.
 
 use super::cursor::{Cursor, Forms};
-use super::fence;
+use super::refusals;
 use crate::base::Slot;
 use crate::commands::admission::routing;
 use crate::commands::scan::{Options, Page, process_of};
@@ -17,8 +17,10 @@ pub(in crate::commands) fn page(
     options: &Options<'_>,
 ) -> CmdResult<Reply> {
     match write_page(cx, args, cursor, options) {
-        Err(error) if cx.within == CallContext::TopLevel && fence::is_retryable(&error.wire()) => {
-            fence::refuse(cx, &error);
+        Err(error)
+            if cx.within == CallContext::TopLevel && refusals::is_retryable(&error.wire()) =>
+        {
+            refusals::refuse(cx, &error);
         }
         other => other?,
     }
@@ -42,7 +44,7 @@ fn write_page(
     };
     let first = cursor.slot;
     routing::check_slot(cx, Flags::READONLY, first)?;
-    let last = view.end_of_own_range(first).ok_or(fence::MIGRATING)?;
+    let last = view.end_of_own_range(first).ok_or(refusals::MIGRATING)?;
     let process = process_of(server);
     let show = |entry: EntryRef<'_>| {
         if options.wants(entry.kind()) && options.matches(entry.key()) {
@@ -56,7 +58,7 @@ fn write_page(
     let latest = published.load();
     let visited = next.map_or(last, |(slot, _)| slot);
     if latest.version != view.version && latest.end_of_own_range(first) < Some(visited) {
-        return Err(fence::MIGRATING);
+        return Err(refusals::MIGRATING);
     }
     let next = next.or(Slot::new(last.number() + 1).map(|slot| (slot, 0)));
     let next = next.map_or(0, |(slot, at)| Cursor::new(slot, at, process).write(forms));

@@ -7,7 +7,7 @@
 //! If the node serves the whole scope, its reply is the command's. Otherwise the reply is a pair:
 //! an array with the served scope and the remaining ones, and the command's reply.
 
-use super::fence;
+use super::refusals;
 use crate::base::{NodeId, Slot, SlotSet};
 use crate::cluster::ClusterView;
 use crate::commands::admission::routing;
@@ -180,10 +180,10 @@ pub(in crate::commands) fn serve<'c>(
 }
 
 fn refuse(cx: &mut Ctx<'_>, error: CmdError) -> CmdResult<Reply> {
-    if !fence::is_retryable(&error.wire()) {
+    if !refusals::is_retryable(&error.wire()) {
         return Err(error);
     }
-    fence::refuse(cx, &error);
+    refusals::refuse(cx, &error);
     Ok(Reply::Written)
 }
 
@@ -201,7 +201,7 @@ fn divide_now(cx: &Ctx<'_>, scope: &Scope, open_slots: OpenSlots) -> CmdResult<(
     match scope.divide(view.my_id(), open_slots, standing) {
         Ok(division) => Ok((division, view.version)),
         Err(Obstacle::AskTarget) => Err(CmdError::owned(format!("ASK {first} its target"))),
-        Err(Obstacle::Moving) => Err(fence::MIGRATING),
+        Err(Obstacle::Moving) => Err(refusals::MIGRATING),
     }
 }
 

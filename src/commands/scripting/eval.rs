@@ -4,7 +4,7 @@ use super::cache::{SHA_DIGITS, ScriptCache, digest, parse_sha};
 use super::run::{Program, ScriptArgs, run};
 use super::stepwise::needs_steps;
 use crate::base::same_bytes;
-use crate::commands::gateway::fence;
+use crate::commands::gateway::refusals;
 use crate::commands::{Args, CallContext, Command, Ctx, Reply};
 use crate::script::header::ScriptFlags;
 use crate::script::{Interpreter, Script};
@@ -141,7 +141,7 @@ fn run_known(cx: &mut Ctx<'_>, args: &mut Args<'_>, only_reads: bool) -> CmdResu
         }
         // The gateway may have the script.
         _ if may_refuse(cx) => {
-            fence::refuse(cx, &UNKNOWN_SCRIPT);
+            refusals::refuse(cx, &UNKNOWN_SCRIPT);
             Ok(Reply::Written)
         }
         _ => Err(UNKNOWN_SCRIPT),

@@ -7,7 +7,7 @@ use crate::base::Millis;
 use crate::cluster::ClusterView;
 use crate::commands::admission::confirmation::{self, ReplyKind};
 use crate::commands::admission::{self, AdmissionRequest, Refusal};
-use crate::commands::gateway::{fence, local_reads};
+use crate::commands::gateway::{local_reads, refusals};
 use crate::commands::{Ctx, Observers, Registered, Retry, parse_database, reply_limit};
 use crate::engine::clock::Clock;
 use crate::engine::eviction::Allowance;
@@ -341,7 +341,7 @@ fn admit(
     };
     let asked = AdmissionRequest { command, request: &step.request, flags: step.flags };
     if cx.client.flags.contains(ClientFlags::GATEWAY) {
-        fence::admit(cx, asked, !keys.is_empty())?;
+        refusals::admit(cx, asked, !keys.is_empty())?;
         if cx.conditions.contains(Condition::REPLICA) && local_reads::admit(cx, command, keys) {
             return Ok(command);
         }
@@ -385,7 +385,7 @@ fn queue(cx: &mut Ctx<'_>, command: &'static Registered, request: RawRequest<'_>
 fn reject(cx: &mut Ctx<'_>, step: &Step<'_>, refusal: &Refusal) {
     // The gateway sends such a request again, and the node that takes it counts it.
     let is_rerouted =
-        matches!(refusal, Refusal::Redirect(error) if fence::applies(cx, step.command, error));
+        matches!(refusal, Refusal::Redirect(error) if refusals::applies(cx, step.command, error));
     if let Some(command) = step.command.filter(|_| !is_rerouted) {
         cx.stats.by_command[command.index].rejected.add(1);
     }
@@ -404,7 +404,7 @@ fn reject(cx: &mut Ctx<'_>, step: &Step<'_>, refusal: &Refusal) {
         cx.propagation_failed(name, error);
     }
     match refusal {
-        _ if fence::applies(cx, step.command, error) => fence::refuse(cx, error),
+        _ if refusals::applies(cx, step.command, error) => refusals::refuse(cx, error),
         Refusal::Condition(error) if executes => cx.write_error(&error.of_exec()),
         _ => cx.write_error(error),
     }

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 
 use super::{DeferredReplies, Reason, Replies};
 use crate::base::Millis;
-use crate::commands::gateway::fence::is_retryable;
+use crate::commands::gateway::refusals::is_retryable;
 use crate::commands::{BlockRequest, Ctx, Registered, Reply};
 use crate::replication::WritePosition;
 use crate::resp::{Encoder, Mark, OwnedRequest, RawRequest};
@@ -87,7 +87,7 @@ impl KeyWait {
     }
 
     /// Writes the reply of the served command. A gateway gets a refusal instead of a redirect. No
-    /// fence is needed, because the gateway pipelines nothing after a blocking command.
+    /// halt is needed, because the gateway pipelines nothing after a blocking command.
     pub fn write_reply(&self, reply: Bytes, out: &mut Encoder) {
         match reply.strip_prefix(b"-").filter(|it| out.serves_gateway() && is_retryable(it)) {
             Some(error) => {

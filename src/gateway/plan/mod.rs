@@ -35,7 +35,7 @@ use super::wait_limit::WaitLimit;
 use crate::base::number::parse_i64;
 use crate::base::{Millis, NodeId, Slot};
 use crate::commands::admission::{self, Latest};
-use crate::commands::gateway::fence::USES_DATA;
+use crate::commands::gateway::refusals::USES_DATA;
 use crate::commands::gateway::{check_selection, not_offered};
 use crate::commands::server::slowlog;
 use crate::commands::{Registered, permission};

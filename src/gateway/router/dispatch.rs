@@ -42,7 +42,8 @@ impl<T: Transport> Router<T> {
             let Some(index) = self.round.next_unsent(range.clone()) else { return };
             range.start = index + 1;
             let target = self.round.parts[index].target;
-            // No fence keeps the order between parts that have moved and those that cannot.
+            // No halted session keeps the order between parts that have moved and those that
+            // cannot.
             if !self.round.passed_over.is_empty() && *previous.get_or_insert(target) != target {
                 return;
             }
@@ -205,7 +206,7 @@ impl<T: Transport> Router<T> {
     ///
     /// While later requests are in flight, only the oldest one is retried. It cannot wait for them,
     /// because their links may not be read before it is answered. It does not overtake them either,
-    /// and those of its slot are behind the fence.
+    /// and those of its slot are behind the halt.
     #[cold]
     pub(super) fn retry(&mut self, cx: &mut Context<'_>) -> bool {
         let mut range = self.round.oldest_parts();

@@ -1,6 +1,6 @@
 //! Local rounds: reads that a replica's gateway gives to its home session, under a read lease.
 //!
-//! A local round has only such reads. If the home session refuses one, its fence refuses the later
+//! A local round has only such reads. If the home session refuses one, its halt refuses the later
 //! ones too, and they all go to the primary. So no read runs ahead of an earlier request.
 
 use std::sync::atomic::Ordering;

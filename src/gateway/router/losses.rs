@@ -90,7 +90,7 @@ impl<T: Transport> Router<T> {
                 parts.into_iter().for_each(|index| self.round.answer(index, error, &mut self.out));
             }
             LinkFailure::Lost { trunk } => {
-                let is_safe = self.fence_writes(at, *trunk) && self.streaming_link() != Some(at);
+                let is_safe = self.keep_lost_trunk(at, *trunk) && self.streaming_link() != Some(at);
                 self.lose_parts(cx, at, if is_safe { Event::Lost } else { Event::Closed });
             }
             LinkFailure::Closed => {
@@ -120,7 +120,7 @@ impl<T: Transport> Router<T> {
 
     /// Ensures that no write on a lost link runs behind the client's later ones: the next link
     /// revokes the trunk. Returns false if the connection must close instead.
-    fn fence_writes(&mut self, at: usize, trunk: i64) -> bool {
+    fn keep_lost_trunk(&mut self, at: usize, trunk: i64) -> bool {
         let link = &self.links[at];
         let is_write = |index: usize| self.round.parts[index].traits.class == Class::Write;
         if !(link.has_late_write() || link.parts().any(is_write)) {

@@ -3,7 +3,7 @@
 use super::stream::UNLIMITED;
 use super::{Closure, HOME, Router, Transport};
 use crate::base::Millis;
-use crate::commands::gateway::fence::{is_busy, is_retryable};
+use crate::commands::gateway::refusals::{is_busy, is_retryable};
 use crate::gateway::effect::Effect;
 use crate::gateway::link::Event;
 use crate::gateway::part::{Payload, Target};

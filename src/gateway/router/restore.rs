@@ -15,7 +15,7 @@ pub(super) enum Remainder {
     Nothing,
     /// A node is unavailable, or has yet to answer.
     AwaitsNode,
-    /// A link has parts in flight, whose fence must stay, or the connection waits for a pause.
+    /// A link has parts in flight, whose halt must stay, or the connection waits for a pause.
     AwaitsRound,
 }
 

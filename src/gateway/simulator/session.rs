@@ -1,4 +1,4 @@
-//! A model session: a node's side of a link, with refusals, the fence and the client's state.
+//! A model session: a node's side of a link, with refusals, the halt and the client's state.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,7 @@ use super::subscriber::CHANNEL;
 use super::sweeps::{self, Caller};
 use super::world::{Environment, Flaw};
 use crate::base::NodeId;
-use crate::commands::gateway::fence::FENCED_TEXT;
+use crate::commands::gateway::refusals::HALTED_TEXT;
 use crate::commands::gateway::scope::Scope;
 use crate::resp::{Encoder, ReplyDecoder, Value};
 
@@ -47,7 +47,7 @@ pub struct Session {
     pub input: BytesMut,
     decoder: ReplyDecoder,
     pub out: Encoder,
-    is_fenced: bool,
+    is_halted: bool,
     is_asking: bool,
     /// The name of its trunk.
     trunk: i64,
@@ -103,7 +103,7 @@ impl Session {
             input: BytesMut::new(),
             decoder: ReplyDecoder::new(),
             out,
-            is_fenced: false,
+            is_halted: false,
             is_asking: false,
             trunk,
             is_cut_off: false,
@@ -164,7 +164,7 @@ impl Session {
     fn peer(&mut self, env: &mut Environment, args: &Args) {
         let node = &mut env.cluster.nodes[self.node];
         match &args[1][..] {
-            b"RESUME" => self.is_fenced = false,
+            b"RESUME" => self.is_halted = false,
             b"NEXT" => {
                 self.is_asking = args[2] == "1";
                 self.watch.take_if(|_| args[4] == "1");
@@ -189,7 +189,7 @@ impl Session {
         let watch = self.watch.take_if(|_| args[0] == "EXEC");
         let is_touched = watch.is_some_and(|(tag, version)| env.checker.versions[tag] != version);
         let obstacle = match (&args[0][..], &queued) {
-            _ if self.is_fenced => Some((FENCED_TEXT, None)),
+            _ if self.is_halted => Some((HALTED_TEXT, None)),
             _ if env.revoked.contains(&self.trunk) => Some(("TRYAGAIN revoked", None)),
             (name, _) if name.ends_with(b"UNSUBSCRIBE") && self.is_home => None,
             (b"MULTI" | b"INFO" | b"AUTH" | b"HELLO" | b"CLIENT", _) => None,
@@ -309,7 +309,7 @@ impl Session {
 
     fn refuse(&mut self, env: &Environment, (error, node): Obstacle, args: &Args) {
         let is_transaction = self.queued.is_some() || args[0] == "MULTI";
-        self.is_fenced = is_transaction || env.flaw != Some(Flaw::NoFence);
+        self.is_halted = is_transaction || env.flaw != Some(Flaw::NoHalt);
         let node = node.map(NodeId::to_text);
         self.out.refusal(error.as_bytes(), node.as_ref().map_or(&[], |id| id), None);
     }

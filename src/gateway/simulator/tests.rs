@@ -107,7 +107,7 @@ fn pushes_behind_a_measured_read_reach_the_client() {
 }
 
 #[test]
-fn fences_of_refused_subscriptions_fail_neither_tracking_nor_a_message() {
+fn halts_of_refused_subscriptions_fail_neither_tracking_nor_a_message() {
     for seed in [687_194_767_828, 687_194_777_288, 687_194_780_174] {
         run(seed..seed + 1, CONTAINED);
     }
@@ -118,7 +118,7 @@ fn each_flaw_is_found_by_its_checker() {
     let fixture = fixture();
     // A rare flaw names a seed that shows it, so that the search is short.
     let flaws = [
-        (Flaw::NoFence, PLANNED, 0, "out of order"),
+        (Flaw::NoHalt, PLANNED, 0, "out of order"),
         (Flaw::LostRequestsAreRetried, FAILING, 80, "has run twice"),
         (Flaw::LostRequestsAreRetried, FAILING, 183, "has seen a later write"),
         (Flaw::AllLinksAreRead, PLANNED, 0, "holds too much"),

@@ -29,7 +29,7 @@ const FINISH_WITHIN: Millis = Millis(500 + OUTAGE_TIMEOUT.0 + 300);
 /// A deliberate mistake of the nodes or the driver, which a checker must find.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Flaw {
-    NoFence,
+    NoHalt,
     LostRequestsAreRetried,
     AllLinksAreRead,
     ScriptsAreIgnored,

@@ -72,8 +72,8 @@ impl Outlook {
 
     /// Whether the live nodes have the quorum with which the primaries elect a replica.
     pub(super) fn has_majority(&self) -> bool {
-        let has_fence = self.cluster.rule == Rule::Cache;
-        Quorum::to_serve(self.cluster.all(), has_fence).is_met_by(self.cluster.live())
+        let has_node_majority = self.cluster.rule == Rule::Cache;
+        Quorum::to_serve(self.cluster.all(), has_node_majority).is_met_by(self.cluster.live())
     }
 
     /// Whether the primaries, or else the members of its shard, can elect a successor of `primary`.

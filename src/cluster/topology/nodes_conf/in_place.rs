@@ -17,7 +17,7 @@ use std::fmt::Write as _;
 
 use crc_fast::{CrcAlgorithm, checksum};
 
-use super::{ARRIVALS, BUS_PORT, FENCES, GRANTS, HARD_STATE, LINEAGE};
+use super::{ARRIVALS, BUS_PORT, GRANTS, HARD_STATE, LINEAGE, NODE_MAJORITIES};
 
 /// The first variable of an update line.
 pub(super) const SINCE: &str = "redpoll-since";
@@ -114,8 +114,9 @@ fn push_change(changes: &mut String, before: &str, now: &str) -> Option<()> {
         (Some(before), Some(now)) => {
             // An update can replace these variables, but cannot remove them.
             let is_kept = |name: &&str| now.contains(name) || !before.contains(name);
-            let is_expressible =
-                [HARD_STATE, ARRIVALS, GRANTS, BUS_PORT, LINEAGE, FENCES].iter().all(is_kept);
+            let is_expressible = [HARD_STATE, ARRIVALS, GRANTS, BUS_PORT, LINEAGE, NODE_MAJORITIES]
+                .iter()
+                .all(is_kept);
             return is_expressible.then(|| changes.extend([" ", now]));
         }
         (None, None) => {}

@@ -105,16 +105,19 @@ pub fn add_lineage(text: &mut String, lineage: &Lineage) {
 
 const LINEAGE: &str = "redpoll-replids";
 
-/// Appends, for each primary that has said so, whether it applies the fence: `<id>:<true|false>,…`.
-pub fn add_fences(text: &mut String, table: &NodeTable) {
-    let fence = |node: &Node| Some(format!("{}:{}", node.id, node.gossip.has_fence?));
-    let fences = Vec::from_iter(table.iter().filter(|node| node.is_voter()).filter_map(fence));
-    if !fences.is_empty() {
-        add_variable(text, FENCES, fences.join(","));
+/// Appends, for each primary that has said so, whether it applies the node majority rule:
+/// `<id>:<true|false>,…`.
+pub fn add_node_majorities(text: &mut String, table: &NodeTable) {
+    let entry = |node: &Node| Some(format!("{}:{}", node.id, node.gossip.has_node_majority?));
+    let node_majorities =
+        Vec::from_iter(table.iter().filter(|node| node.is_voter()).filter_map(entry));
+    if !node_majorities.is_empty() {
+        add_variable(text, NODE_MAJORITIES, node_majorities.join(","));
     }
 }
 
-const FENCES: &str = "redpoll-fences";
+/// Files keep the name under which `Release::V0_7` reads it.
+const NODE_MAJORITIES: &str = "redpoll-fences";
 
 /// Appends a pair to the `vars` line, which ends `text`.
 fn add_variable(text: &mut String, name: &str, value: impl fmt::Display) {

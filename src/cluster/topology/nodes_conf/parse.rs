@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::in_place::{self, InPlaceUpdate};
-use super::{ARRIVALS, BUS_PORT, FENCES, GRANTS, HARD_STATE, LINEAGE, Saved};
+use super::{ARRIVALS, BUS_PORT, GRANTS, HARD_STATE, LINEAGE, NODE_MAJORITIES, Saved};
 use crate::base::{ConfigEpoch, Epoch, Millis, NodeId, ReplId, Slot, SlotSet};
 use crate::cluster::frame::{NodeFlags, is_ip_text};
 use crate::cluster::succession::Lineage;
@@ -99,7 +99,7 @@ pub fn parse(text: &str, now: Millis, tls_bus: bool) -> Result<Option<Saved>, Co
         return Ok(None);
     }
     for line in &mut lines {
-        line.node.gossip.has_fence = vars.fences.get(&line.node.id).copied();
+        line.node.gossip.has_node_majority = vars.node_majorities.get(&line.node.id).copied();
     }
     let mut table = build(lines, now, count)?;
     table.open.arriving = vars.arriving;
@@ -160,7 +160,7 @@ struct Vars {
     grants: ImportStates,
     bus_port: Option<u16>,
     lineage: Lineage,
-    fences: BTreeMap<NodeId, bool>,
+    node_majorities: BTreeMap<NodeId, bool>,
 }
 
 impl Vars {
@@ -186,7 +186,7 @@ impl Vars {
                     let replids: Vec<_> = list(value, |replid| replid.parse().ok())?;
                     self.lineage = Lineage::of(replids);
                 }
-                FENCES => self.fences = list(value, fence)?,
+                NODE_MAJORITIES => self.node_majorities = list(value, node_majority)?,
                 _ => {} // written by a later version
             }
         }
@@ -202,9 +202,9 @@ fn list<T, All: FromIterator<T>>(
     text.split(',').map(item).collect::<Option<All>>().ok_or(ConfProblem::Vars)
 }
 
-fn fence(text: &str) -> Option<(NodeId, bool)> {
-    let (id, has_fence) = text.split_once(':')?;
-    Some((id.parse().ok()?, has_fence.parse().ok()?))
+fn node_majority(text: &str) -> Option<(NodeId, bool)> {
+    let (id, has_node_majority) = text.split_once(':')?;
+    Some((id.parse().ok()?, has_node_majority.parse().ok()?))
 }
 
 fn moves(text: &str) -> Result<ImportStates, ConfProblem> {

@@ -88,8 +88,8 @@ fn state(rng: &mut Rng, mut table: NodeTable) -> Saved {
     for id in &ids {
         table.assign(&scattered(rng), *id);
         table.get_mut(*id).expect("known").config_epoch = ConfigEpoch(counter(rng));
-        let has_fence = [None, Some(false), Some(true)][rng.index(3)];
-        table.get_mut(*id).expect("known").gossip.has_fence = has_fence;
+        let has_node_majority = [None, Some(false), Some(true)][rng.index(3)];
+        table.get_mut(*id).expect("known").gossip.has_node_majority = has_node_majority;
     }
     let other = *ids.iter().find(|id| **id != me).expect("three nodes");
     for slot in scattered(rng).iter() {
@@ -118,7 +118,7 @@ fn text(saved: &Saved) -> String {
     add_hard_state(&mut text, &saved.hard_state);
     add_moves(&mut text, &saved.table.open.arriving, &saved.grants);
     add_lineage(&mut text, &saved.lineage);
-    add_fences(&mut text, &saved.table);
+    add_node_majorities(&mut text, &saved.table);
     text
 }
 

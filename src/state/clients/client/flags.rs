@@ -58,7 +58,7 @@ bitflags! {
         /// to which the gateway forwards them.
         const GATEWAY = 1 << 24;
         /// The session has refused a gateway's request, and refuses all until PEER RESUME.
-        const FENCED = 1 << 29;
+        const HALTED = 1 << 29;
         /// CLIENT TRACKING ON, with its options.
         const TRACKING = 1 << 16;
         const BROADCAST = 1 << 17;

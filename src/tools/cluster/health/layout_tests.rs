@@ -154,7 +154,7 @@ fn operator_is_told_to_wait_before_the_peers_have_noticed_the_failure() {
 }
 
 #[test]
-fn fence_is_reported_if_fewer_than_half_of_the_nodes_have_most_but_not_all_primaries() {
+fn node_minority_is_reported_if_fewer_than_half_of_the_nodes_have_most_but_not_all_primaries() {
     let is_reported = |layout, settings| {
         findings(layout, settings).iter().any(|it| it.what.contains("needs half of them"))
     };

@@ -19,7 +19,7 @@ pub(super) fn examine(evidence: &Evidence<'_>) -> Vec<Finding> {
         }));
     }
     if let Some(outlook) = &evidence.outlook {
-        found.extend(fence(outlook));
+        found.extend(node_minority(outlook));
         let primaries = evidence.topology.primaries();
         found.extend(primaries.filter_map(|primary| isolation(evidence, outlook, primary)));
     }
@@ -157,8 +157,8 @@ fn remedy_for_new_address(
     }))
 }
 
-/// An error if only the fence keeps a majority of the primaries from serving.
-fn fence(outlook: &Outlook) -> Option<Finding> {
+/// An error if only the node majority rule keeps a majority of the primaries from serving.
+fn node_minority(outlook: &Outlook) -> Option<Finding> {
     let Cause::NodeMinority { live, all } = outlook.cluster.outcome().cause()? else { return None };
     Some(Kind::NodeMinority.error(
         format!(

@@ -9,7 +9,6 @@ use std::time::{Duration, Instant};
 
 use super::copier::{Copier, Names};
 use super::endpoint::{BATCH_KEYS, Endpoint, is_transient};
-use super::fence::Fence;
 use super::libraries::LibraryCopier;
 use super::listener::Listener;
 use super::merge_state::{KeyId, Origin};
@@ -17,6 +16,7 @@ use super::primaries::Primary;
 use super::replica;
 use super::selection::KeyName;
 use super::target::TargetHealth;
+use super::write_block::WriteBlock;
 use crate::base::error::with_causes;
 use crate::base::{Slot, SlotSet};
 use crate::engine::unix_millis;
@@ -78,7 +78,7 @@ pub(super) struct ImportDriver<'a> {
     /// Whether the import is to end with a cut-over.
     pub wants_cut_over: bool,
     /// Present during a cut-over.
-    pub fence: Option<Fence>,
+    pub write_block: Option<WriteBlock>,
     /// Present while Ctrl-C aborts the import.
     pub abort: Option<Interrupt>,
     /// Whether the last message told the user that the target is in sync.
@@ -105,7 +105,7 @@ impl<'a> ImportDriver<'a> {
             stale: SlotSet::empty(),
             misplaced: Names::default(),
             wants_cut_over: false,
-            fence: None,
+            write_block: None,
             abort: None,
             has_claimed_sync: false,
             last_write: None,
@@ -199,7 +199,7 @@ impl<'a> ImportDriver<'a> {
         }
     }
 
-    /// Reads both topologies, replaces failed listeners, and renews the fence.
+    /// Reads both topologies, replaces failed listeners, and renews the write block.
     ///
     /// # Errors
     /// If a node does not answer or refuses, a primary of the source has restarted, or the target
@@ -220,8 +220,8 @@ impl<'a> ImportDriver<'a> {
             self.lose_track("a primary of the source has changed");
         }
         self.start_listeners()?;
-        if let Some(fence) = &mut self.fence {
-            fence.apply(&mut self.copier.source)?;
+        if let Some(block) = &mut self.write_block {
+            block.apply(&mut self.copier.source)?;
         }
 
         let changes = self.copier.target.refresh()?;
@@ -234,8 +234,8 @@ impl<'a> ImportDriver<'a> {
         if self.copier.add_new_databases()? {
             self.lose_track("the source has begun to use another database");
         }
-        // The delay after a slow check is capped, because the fence's short pause must be renewed
-        // before it ends.
+        // The delay after a slow check is capped, because the write block's short pause must be
+        // renewed before it ends.
         self.next_check = Schedule::after(started.max(Instant::now() - Duration::from_millis(300)));
         Ok(())
     }

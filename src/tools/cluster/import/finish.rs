@@ -4,9 +4,9 @@ use std::time::{Duration, Instant};
 
 use super::copier::Names;
 use super::driver::{ChangeSource, ImportDriver};
-use super::fence::{self, Fence, Writes};
 use super::report;
 use super::target::Checkpoint;
+use super::write_block::{self, WriteBlock, Writes};
 use crate::tools::client::ToolError;
 use crate::tools::cluster::interrupt::Interrupt;
 use crate::tools::cluster::show;
@@ -85,11 +85,11 @@ pub(super) fn without_cut_over(driver: &mut ImportDriver<'_>) -> Result<Ending, 
     Ok(Ending { restless, source_writes: Writes::Accepted, is_replicated })
 }
 
-/// Stops writes at the source, copies the last ones, and leaves the source fenced. Returns early
-/// if there are conflicts: the report then fails the import, and releases the fence.
+/// Stops writes at the source, copies the last ones, and leaves the source blocked. Returns early
+/// if there are conflicts: the report then fails the import, and releases the write block.
 ///
 /// # Errors
-/// If a node fails. The caller then releases the fence.
+/// If a node fails. The caller then releases the write block.
 pub(super) fn cut_over(
     driver: &mut ImportDriver<'_>,
     stop: &Interrupt,
@@ -103,64 +103,64 @@ pub(super) fn cut_over(
         return Ok(abandoned);
     }
 
-    let lease = fence::LEASE.as_secs();
+    let lease = write_block::LEASE.as_secs();
     driver.show.say(format!("Pausing writes at the source; they resume {lease} s after a crash"));
-    driver.fence = Some(Fence::default());
+    driver.write_block = Some(WriteBlock::default());
     driver.retry(ImportDriver::check)?;
     // The quiet period begins now at the earliest: the import may have just started to listen.
     driver.last_write = Some(Instant::now());
-    let refusal = driver.fence.as_ref().and_then(|fence| fence.refusal.as_ref());
+    let refusal = driver.write_block.as_ref().and_then(|block| block.refusal.as_ref());
     if let Some(refusal) = refusal {
         driver.show.say(show::warning(&format!(
             "writes cannot be paused ({refusal}): waiting until the applications stop writing"
         )));
     }
-    wait_until_fenced_or_quiet(driver)?;
+    wait_until_blocked_or_quiet(driver)?;
     if is_short {
         verify(driver)?;
     }
-    wait_until_fenced_or_quiet(driver)?;
+    wait_until_blocked_or_quiet(driver)?;
     let is_replicated = wait_for_replicas(driver)?;
     if report::problem(driver, true).is_some() {
         return Ok(abandoned);
     }
 
-    if let Some(fence) = &mut driver.fence {
-        let undo = format!("to undo that, run {} on each of its nodes", fence.undo_commands());
-        if fence.has_effect() {
+    if let Some(block) = &mut driver.write_block {
+        let undo = format!("to undo that, run {} on each of its nodes", block.undo_commands());
+        if block.has_effect() {
             driver.show.say(format!("Closing the source to writes; {undo}"));
         }
         stop.on_exit(format!("the cut-over is not verified, and the source may be closed; {undo}"));
-        fence.is_final = true;
+        block.is_final = true;
     }
     driver.retry(ImportDriver::check)?;
     // The short pause may have lapsed unnoticed. Only this last round proves the result.
-    wait_until_fenced_or_quiet(driver)?;
+    wait_until_blocked_or_quiet(driver)?;
     if report::problem(driver, true).is_some() {
         return Ok(abandoned);
     }
     let source_writes = writes(driver);
-    if let Some(fence) = &mut driver.fence {
-        fence.complete(&mut driver.copier.source);
+    if let Some(block) = &mut driver.write_block {
+        block.complete(&mut driver.copier.source);
     }
     Ok(Ending { restless: 0, source_writes, is_replicated })
 }
 
 fn writes(driver: &ImportDriver<'_>) -> Writes {
-    driver.fence.as_ref().map_or(Writes::Accepted, |it| it.writes(&driver.copier.source))
+    driver.write_block.as_ref().map_or(Writes::Accepted, |it| it.writes(&driver.copier.source))
 }
 
-/// Catches up until a round finds no write, on a source that is fenced or has long been quiet.
-fn wait_until_fenced_or_quiet(driver: &mut ImportDriver<'_>) -> Result<(), ToolError> {
+/// Catches up until a round finds no write, on a source that is blocked or has long been quiet.
+fn wait_until_blocked_or_quiet(driver: &mut ImportDriver<'_>) -> Result<(), ToolError> {
     let _spinner = driver.show.waiting("waiting for the last writes to the source");
     loop {
-        let was_fenced = writes(driver) != Writes::Accepted;
+        let was_blocked = writes(driver) != Writes::Accepted;
         let has_changed = catch_up(driver)?;
-        let is_fenced = was_fenced && writes(driver) != Writes::Accepted;
-        if !has_changed && (is_fenced || is_quiet(driver, QUIET_FOR_CUT_OVER)) {
+        let is_blocked = was_blocked && writes(driver) != Writes::Accepted;
+        if !has_changed && (is_blocked || is_quiet(driver, QUIET_FOR_CUT_OVER)) {
             return Ok(());
         }
-        if !is_fenced {
+        if !is_blocked {
             std::thread::sleep(POLL_PAUSE);
         }
     }

@@ -2,14 +2,13 @@
 //!
 //! The [`driver`] scans the source and receives the names of changed keys from [`listener`]s.
 //! The [`copier`] reads such keys on both sides, and the [`merge_state`] decides which may be
-//! overwritten. [`finish`] verifies the result and, for a cut-over, [`fence`]s the source. All
-//! of this covers each database of the [`selection`].
+//! overwritten. [`finish`] verifies the result and, for a cut-over, [blocks writes](write_block) at
+//! the source. All of this covers each database of the [`selection`].
 
 mod copier;
 mod driver;
 mod endpoint;
 mod eviction;
-mod fence;
 mod fingerprint;
 mod finish;
 mod libraries;
@@ -22,6 +21,7 @@ mod selection;
 mod snapshot;
 mod target;
 mod values;
+mod write_block;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -265,7 +265,7 @@ fn defer_interrupt(waits_for: &str) -> Result<Interrupt, ToolError> {
     let interrupt = Interrupt::install(waits_for)?;
     interrupt.on_exit(format!(
         "the cluster holds an unverified copy, and a pause of the source ends within {} s; {}",
-        fence::LEASE.as_secs(),
+        write_block::LEASE.as_secs(),
         report::HOW_TO_CONTINUE
     ));
     Ok(interrupt)

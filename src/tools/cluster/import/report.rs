@@ -6,10 +6,10 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::driver::ImportDriver;
-use super::fence::{FINAL_PAUSE, Fence, LEASE, Writes};
 use super::finish::Ending;
 use super::merge_state::Origin;
 use super::selection::{KeyName, listed, quoted};
+use super::write_block::{FINAL_PAUSE, LEASE, WriteBlock, Writes};
 use crate::engine::unix_millis;
 use crate::tools::client::ToolError;
 use crate::tools::cluster::show;
@@ -94,7 +94,7 @@ pub(super) fn finished(
     let warn = |text: String| show.say(show::warning(&text));
     warnings(driver, ending).into_iter().for_each(warn);
     if let Some(problem) = problem(driver, expects_writers) {
-        let error = problem + &release_fence(driver);
+        let error = problem + &release_block(driver);
         result.error = Some(show::without_credentials(&error));
         show.result(&result)?;
         return Err(ToolError::Failed(error));
@@ -115,8 +115,8 @@ pub(super) fn finished(
              writes: --cut-over stops them first"
         )),
     }
-    if let Some(fence) = &driver.fence {
-        show.say(fence_state(fence, ending.source_writes));
+    if let Some(block) = &driver.write_block {
+        show.say(block_state(block, ending.source_writes));
     }
     for (database, keys) in &result.other_databases {
         warn(format!("database {database} of the source has {keys} keys that were not imported"));
@@ -199,8 +199,8 @@ pub(super) fn problem(driver: &ImportDriver<'_>, expects_writers: bool) -> Optio
     })
 }
 
-fn fence_state(fence: &Fence, writes: Writes) -> String {
-    let undo = format!("To go back, run {} on each of its nodes.", fence.undo_commands());
+fn block_state(block: &WriteBlock, writes: Writes) -> String {
+    let undo = format!("To go back, run {} on each of its nodes.", block.undo_commands());
     match writes {
         Writes::Rejected => {
             format!("The source now rejects writes: point the applications to the cluster. {undo}")
@@ -217,7 +217,7 @@ fn fence_state(fence: &Fence, writes: Writes) -> String {
     }
 }
 
-/// Releases the fence, and adds to an error what the import has changed and how to continue.
+/// Releases the write block, and adds to an error what the import has changed and how to continue.
 pub(super) fn failed(driver: &mut ImportDriver<'_>, error: ToolError) -> ToolError {
     let mut state = match driver.copier.sent + driver.libraries.sent {
         0 => "the cluster was not changed".to_owned(),
@@ -226,7 +226,7 @@ pub(super) fn failed(driver: &mut ImportDriver<'_>, error: ToolError) -> ToolErr
              {HOW_TO_CONTINUE}"
         ),
     };
-    state += &release_fence(driver);
+    state += &release_block(driver);
     match error {
         ToolError::Interrupted(_) => ToolError::Interrupted(state),
         error => error.after(state),
@@ -234,20 +234,20 @@ pub(super) fn failed(driver: &mut ImportDriver<'_>, error: ToolError) -> ToolErr
 }
 
 /// Returns the end of an error message: the state of the source after a failed cut-over.
-fn release_fence(driver: &mut ImportDriver<'_>) -> String {
-    let Some(fence) = &driver.fence else {
+fn release_block(driver: &mut ImportDriver<'_>) -> String {
+    let Some(block) = &driver.write_block else {
         let text = "; the cut-over was not made, and the source still accepts writes";
         return if driver.wants_cut_over { text.to_owned() } else { String::new() };
     };
-    let (fenced, is_paused) = fence.release(&mut driver.copier.source);
-    let fenced: Vec<String> = fenced.iter().map(ToString::to_string).collect();
-    match fenced.is_empty() {
+    let (blocked, is_paused) = block.release(&mut driver.copier.source);
+    let blocked: Vec<String> = blocked.iter().map(ToString::to_string).collect();
+    match blocked.is_empty() {
         true if is_paused => format!(
             "; the cut-over was not made, and the source accepts writes again when its pause \
              expires, within {} s: CLIENT UNPAUSE has failed",
             LEASE.as_secs()
         ),
         true => "; the cut-over was not made, and the source accepts writes again".to_owned(),
-        false => format!("; run {} on {}", fence.undo_commands(), fenced.join(", ")),
+        false => format!("; run {} on {}", block.undo_commands(), blocked.join(", ")),
     }
 }

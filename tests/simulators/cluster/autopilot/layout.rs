@@ -225,7 +225,7 @@ fn shards_with_the_guarantee_or_unknown_hosts_keep_their_replicas() {
 fn spreading_waits_five_minutes_if_a_takeover_could_replace_any_host() {
     assert_waits(Cache::new("ab ac bc").in_zones(3), State::Ok, 300_000);
     assert_waits(Cache::new("ab ac bc").in_zones(1), State::Ok, 300_000);
-    // Host a has all primaries, or half of the nodes, or a node lacks the fence.
+    // Host a has all primaries, or half of the nodes, or a node lacks the node majority rule.
     assert_waits(Cache::new("ab ac ad"), State::Working, 8000);
     assert_waits(Cache::new("ab ac ba"), State::Working, 8000);
     let mut mixed = Cache::new("ab ac bc");

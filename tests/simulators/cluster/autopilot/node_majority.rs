@@ -1,4 +1,4 @@
-//! The node majority of a cache: the loss of a host, the fence, and the confirmation.
+//! The node majority of a cache: the loss of a host, the node majority rule, and the confirmation.
 
 use protocols::base::{Millis, Rng};
 use protocols::cluster::autopilot::{Shape, Step};
@@ -177,8 +177,8 @@ fn no_sequence_of_partitions_gives_a_slot_two_leases() {
         let mut fleet = cache(seed, pick(&mut rng, &[3, 3, 3, 4]), 1);
         let surplus = Vec::from_iter((0..pick(&mut rng, &[0, 0, 1, 2])).map(|_| fleet.add()));
         assert!(fleet.settle());
-        // A node that joins during a partition can defeat the fence, so bans outlast the
-        // partitions.
+        // A node that joins during a partition can defeat the node majority rule, so bans outlast
+        // the partitions.
         for node in fleet.present() {
             fleet.world.reconfigure(node, |settings| settings.blacklist_ttl = Millis(75_000));
         }
@@ -228,7 +228,8 @@ fn two_primaries_with_half_of_the_nodes_keep_serving_and_are_not_replaced() {
     assert_eq!(takeovers(&fleet), 0);
 }
 
-/// With a promoted replica, the three nodes would have all primaries, and so pass the fence.
+/// With a promoted replica, the three nodes would have all primaries, and so pass the node majority
+/// rule.
 #[test]
 fn two_primaries_without_half_of_the_nodes_promote_no_replica_of_the_third() {
     let mut fleet = cache(1, 3, 2);
@@ -280,7 +281,7 @@ fn winner_of_an_election_is_confirmed_by_most_nodes_if_another_primary_is_lost()
 }
 
 #[test]
-fn no_step_counts_nodes_while_a_dead_primary_or_a_live_node_lacks_the_fence() {
+fn no_step_counts_nodes_while_a_dead_primary_or_a_live_node_lacks_the_node_majority() {
     for lacks_it in [|fleet: &Fleet| pair(fleet, 1).0, |fleet: &Fleet| pair(fleet, 0).1] {
         let mut fleet = cache(1, 3, 1);
         let ([a, b, _], _) = three_shards(&fleet);
@@ -393,15 +394,15 @@ fn forgotten_node_counts_until_all_primaries_have_forgotten_it() {
 }
 
 #[test]
-fn second_lease_and_takeover_from_an_unfenced_majority_are_found() {
+fn second_lease_and_takeover_from_a_majority_without_the_rule_are_found() {
     let mut fleet = cache(1, 3, 1);
     let ([a, b, _], [of_a, ..]) = three_shards(&fleet);
     isolate(&mut fleet, &[a, b]);
-    // The other nodes still believe that both apply the fence.
+    // The other nodes still believe that both apply the node majority rule.
     for node in [a, b] {
         fleet.world.reconfigure(node, |settings| settings.deployment.gives_up_data = false);
     }
-    assert!(violation(|| fleet.clone().run(LONG)).contains("lacks the fence"));
+    assert!(violation(|| fleet.clone().run(LONG)).contains("lacks the node majority rule"));
     fleet.take_step(of_a, &Step::TakeOver).expect("a replica");
     assert!(violation(|| fleet.run(LONG)).contains("two leases"));
 }

@@ -391,7 +391,7 @@ fn shard_with_two_lost_directories_waits_for_an_operator() {
 /// Plants a flaw: a replica restarts the shard without the vote of the other replica.
 #[test]
 #[should_panic(expected = "commits in a log from before the restart")]
-fn checker_finds_a_restart_that_has_not_fenced_the_old_primary() {
+fn checker_finds_a_restart_that_has_not_stopped_the_old_primary() {
     let (mut fleet, primary, replicas) = formed(2);
     let candidate = replicas[0];
     isolate(&mut fleet, &[candidate]);

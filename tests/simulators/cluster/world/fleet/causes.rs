@@ -180,18 +180,19 @@ impl Fleet {
         if status.local.has_node_majority && !lost.is_empty() && !has_most_nodes {
             return true;
         }
-        let takes_over = has_successor && lost.len() < voters.len() && self.are_fenced(&lost);
+        let takes_over =
+            has_successor && lost.len() < voters.len() && self.apply_node_majority(&lost);
         missing > 0 && 2 * missing >= voters.len() && !takes_over
     }
 
-    /// Whether all running nodes apply the fence, and one has heard that from each
+    /// Whether all running nodes apply the node majority rule, and one has heard that from each
     /// of these lost primaries.
-    fn are_fenced(&self, lost: &BTreeSet<NodeId>) -> bool {
+    fn apply_node_majority(&self, lost: &BTreeSet<NodeId>) -> bool {
         let running = Vec::from_iter(self.world.running().into_iter().map(|it| self.status(it)));
-        let is_fenced = |id: &NodeId| {
+        let applies_rule = |id: &NodeId| {
             running.iter().filter_map(|it| it.entry(*id)).any(|entry| entry.has_node_majority)
         };
-        running.iter().all(|it| it.local.has_node_majority) && lost.iter().all(is_fenced)
+        running.iter().all(|it| it.local.has_node_majority) && lost.iter().all(applies_rule)
     }
 
     /// Whether a running node has the name under which the others know a lost one.

@@ -79,7 +79,7 @@ impl Fleet {
         let store = self.world.stored(node);
         let has_setting = self.world.nodes[node].settings.deployment.gives_up_shards();
         if has_setting && matches!(step, Step::TakeOver | Step::GiveUp { .. }) {
-            self.check_fences(node, |other| polled.iter().any(|it| it.node == other));
+            self.check_node_majorities(node, |other| polled.iter().any(|it| it.node == other));
         }
         match step {
             Step::Found if self.present().into_iter().any(|it| self.knows_slots(it)) => {

@@ -36,17 +36,19 @@ impl Fleet {
     }
 
     /// Fails if a node replaces a primary although most primaries have not answered the poll, and
-    /// one of those may serve behind a partition without the fence.
-    pub(super) fn check_fences(&self, heir: usize, has_answered: impl Fn(usize) -> bool) {
+    /// one of those may serve behind a partition without the node majority rule.
+    pub(super) fn check_node_majorities(&self, heir: usize, has_answered: impl Fn(usize) -> bool) {
         let world = &self.world;
         let voters = world.machine(heir).table().iter().filter(|it| it.is_voter());
         let voters = Vec::from_iter(voters.filter_map(|it| world.find(it.id)));
         let is_absent = |it: &&usize| !has_answered(**it) && !world.nodes[**it].is_retired;
         let absent = Vec::from_iter(voters.iter().filter(is_absent));
-        let unfenced =
+        let without_rule =
             absent.iter().find(|it| !world.nodes[***it].settings.deployment.needs_node_majority());
-        if let Some(primary) = unfenced.filter(|_| 2 * absent.len() > voters.len()) {
-            self.fail(&format!("node {heir} takes over, although node {primary} lacks the fence"));
+        if let Some(primary) = without_rule.filter(|_| 2 * absent.len() > voters.len()) {
+            self.fail(&format!(
+                "node {heir} takes over, although node {primary} lacks the node majority rule"
+            ));
         }
     }
 }

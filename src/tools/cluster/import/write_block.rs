@@ -1,6 +1,6 @@
-//! Fencing: stopping writes at the source for a cut-over.
+//! The write block: stopping writes at the source for a cut-over.
 //!
-//! While the import drains, the fence is a short `CLIENT PAUSE WRITE` that is renewed, so the
+//! While the import drains, the write block is a short `CLIENT PAUSE WRITE` that is renewed, so the
 //! source recovers by itself if the tool dies. A paused write runs when the pause ends, and would
 //! then be acknowledged and lost. So a finished import makes the source reject writes, by requiring
 //! more replicas than it has. Where CONFIG is refused, it leaves a long pause instead.
@@ -29,10 +29,10 @@ pub(super) enum Writes {
     Rejected,
 }
 
-/// The state of the fence on all nodes of the source.
+/// The state of the write block on all nodes of the source.
 #[derive(Default)]
-pub(super) struct Fence {
-    /// Whether the fence is to outlast the tool.
+pub(super) struct WriteBlock {
+    /// Whether the write block is to outlast the tool.
     pub is_final: bool,
     nodes: BTreeMap<Address, Writes>,
     /// The former `min-replicas-to-write` of the nodes on which it was changed.
@@ -41,8 +41,8 @@ pub(super) struct Fence {
     pub refusal: Option<String>,
 }
 
-impl Fence {
-    /// Fences every primary of the source, or renews its pause.
+impl WriteBlock {
+    /// Blocks writes on every primary of the source, or renews its pause.
     ///
     /// # Errors
     /// If a node does not answer. A refusal is only recorded.
@@ -119,10 +119,10 @@ impl Fence {
         }
     }
 
-    /// Removes the fence after a failure. Returns the nodes that remain fenced, and whether a node
-    /// stays paused for the rest of its [`LEASE`].
+    /// Removes the write block after a failure. Returns the nodes that remain blocked, and whether
+    /// a node stays paused for the rest of its [`LEASE`].
     pub(super) fn release(&self, source: &mut Endpoint) -> (Vec<Address>, bool) {
-        let mut fenced = Vec::new();
+        let mut blocked = Vec::new();
         let mut is_paused = false;
         for (node, writes) in self.nodes.iter().filter(|(_, writes)| **writes != Writes::Accepted) {
             let links = source.router.links();
@@ -132,10 +132,10 @@ impl Fence {
                 before.map(|it| links.query(node, &["CONFIG", "SET", MIN_REPLICAS, it]).is_ok());
             let is_unpaused = links.query(node, &["CLIENT", "UNPAUSE"]).is_ok();
             let is_open = is_restored.unwrap_or(is_unpaused || !self.is_final);
-            fenced.extend((!is_open).then(|| node.clone()));
+            blocked.extend((!is_open).then(|| node.clone()));
             is_paused |= is_open && !is_unpaused;
         }
-        (fenced, is_paused)
+        (blocked, is_paused)
     }
 }
 

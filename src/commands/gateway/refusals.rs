@@ -1,8 +1,8 @@
-//! Refusal frames, and the fence that keeps a gateway's retried requests in order.
+//! Refusal frames, and the halt that keeps a gateway's retried requests in order.
 //!
 //! A gateway may retry a request only if it has not run. An error text cannot show that, because a
 //! script can return any text after it has written. So the session sends a *refusal* frame instead.
-//! The session is then *fenced*: it refuses every request until PEER RESUME. Otherwise a later
+//! The session is then *halted*: it refuses every request until PEER RESUME. Otherwise a later
 //! write could run before the retry of an earlier one.
 
 use crate::base::{NodeId, Slot};
@@ -15,8 +15,8 @@ use crate::state::ClientFlags;
 use crate::state::conditions::Condition;
 
 /// The refusal of a request that has arrived behind another refusal.
-pub const FENCED_TEXT: &str = "TRYAGAIN An earlier request was refused";
-const FENCED: CmdError = CmdError::text(FENCED_TEXT);
+pub const HALTED_TEXT: &str = "TRYAGAIN An earlier request was refused";
+const HALTED: CmdError = CmdError::text(HALTED_TEXT);
 const REVOKED: CmdError = CmdError::text("TRYAGAIN The gateway has given up this link");
 const NOT_PRIMARY: CmdError = CmdError::text("TRYAGAIN The node is not a primary with slots");
 const DOWN: CmdError = CmdError::text("CLUSTERDOWN The cluster is down");
@@ -45,7 +45,7 @@ pub fn admit(cx: &Ctx<'_>, asked: AdmissionRequest<'_>, has_keys: bool) -> Resul
     if cx.client.trunk.as_ref().is_some_and(|trunk| trunk.is_revoked()) {
         return Err(Refusal::Redirect(REVOKED));
     }
-    if has_keys && !cx.client.flags.contains(ClientFlags::FENCED) && cx.execution.is_none() {
+    if has_keys && !cx.client.flags.contains(ClientFlags::HALTED) && cx.execution.is_none() {
         return Ok(());
     }
     obstacle(cx, asked, has_keys).map_or(Ok(()), |error| Err(Refusal::Redirect(error)))
@@ -69,7 +69,7 @@ fn obstacle(cx: &Ctx<'_>, asked: AdmissionRequest<'_>, has_keys: bool) -> Option
     match asked.command.route {
         // A PEER command, or a change of the shared configuration.
         Route::Refused if !has_keys => None,
-        _ if cx.client.flags.contains(ClientFlags::FENCED) => Some(FENCED),
+        _ if cx.client.flags.contains(ClientFlags::HALTED) => Some(HALTED),
         _ if watched.any(|name| !view.is_simply_mine(Slot::of(&name.key))) => Some(MIGRATING),
         // EXEC is checked for its whole transaction.
         _ if has_keys || cx.client.flags.contains(ClientFlags::MULTI) => None,
@@ -127,9 +127,9 @@ pub fn applies(cx: &Ctx<'_>, command: Option<&Registered>, error: &CmdError) -> 
         && (is_retryable(&error.wire()) || command.is_some_and(is_refused))
 }
 
-/// Refuses the current request, which has had no effect, and sets the fence.
+/// Refuses the current request, which has had no effect, and halts the session.
 pub fn refuse(cx: &mut Ctx<'_>, error: &CmdError) {
-    cx.client.set(ClientFlags::FENCED, true);
+    cx.client.set(ClientFlags::HALTED, true);
     // Add the target node's ID for the gateway: the address in a redirect is meant for clients.
     let error = error.wire();
     let node = cx.server.cluster.as_ref().and_then(|view| redirected_to(&view.load(), &error));

@@ -1,4 +1,4 @@
-//! Tests of the fence of the node majority: its thresholds, its flag and its pings.
+//! Tests of the node majority rule: its thresholds, its flag and its pings.
 
 use super::*;
 
@@ -32,7 +32,7 @@ fn serving(nodes: &str, gives_up_lost: bool) -> Fixture {
 #[test]
 fn lease_and_cluster_state_need_all_primaries_or_half_of_the_nodes() {
     let seven = format!("{} 10.0.0.7:6379@16379 master - 0 0 0 connected\n{SIX}", id('7'));
-    for (nodes, answering, with_fence, without_fence) in [
+    for (nodes, answering, with_rule, without_rule) in [
         (SIX, "b", false, true),
         (SIX, "bf", true, true),
         (SIX, "def", false, false),
@@ -40,11 +40,11 @@ fn lease_and_cluster_state_need_all_primaries_or_half_of_the_nodes() {
         (&seven, "bef", true, true),
         (&seven, "bc", true, true),
     ] {
-        for (has_fence, expected) in [(true, with_fence), (false, without_fence)] {
-            let mut fixture = serving(nodes, has_fence);
+        for (has_node_majority, expected) in [(true, with_rule), (false, without_rule)] {
+            let mut fixture = serving(nodes, has_node_majority);
             fixture.advance_clock(Millis(3000), answering);
             let found = (fixture.now < fixture.machine.lease(), fixture.machine.is_ok());
-            assert_eq!(found, (expected, expected), "{answering}, fence: {has_fence}");
+            assert_eq!(found, (expected, expected), "{answering}, rule: {has_node_majority}");
         }
     }
 }
@@ -53,13 +53,13 @@ fn lease_and_cluster_state_need_all_primaries_or_half_of_the_nodes() {
 fn change_of_the_setting_is_announced_and_applied_at_once() {
     let mut fixture = serving(SIX, false);
     fixture.advance_clock(Millis(3000), "b");
-    for has_fence in [true, false] {
+    for has_node_majority in [true, false] {
         fixture.actions.clear();
-        fixture.step(Input::Settings(Box::new(settings(has_fence))));
+        fixture.step(Input::Settings(Box::new(settings(has_node_majority))));
         let flags = fixture.sent_to('b').remove(0).header.message_flags;
-        assert_eq!(flags.contains(MessageFlags::NODE_MAJORITY), has_fence);
+        assert_eq!(flags.contains(MessageFlags::NODE_MAJORITY), has_node_majority);
         fixture.advance_clock(Millis(2000), "b");
-        assert_eq!(fixture.now < fixture.machine.lease(), !has_fence);
+        assert_eq!(fixture.now < fixture.machine.lease(), !has_node_majority);
     }
 }
 
