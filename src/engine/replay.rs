@@ -121,6 +121,8 @@ fn session(server: &Server) -> Session {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::base::Millis;
     use crate::config::Settings;
@@ -205,7 +207,7 @@ mod tests {
             "RANGES 1 0 16384",
             "RANGES 2 0 16383 2 1",
         ] {
-            assert!(matches!(trim(malformed), Err(ReplayError::Foreign(_))), "{malformed}");
+            assert_matches!(trim(malformed), Err(ReplayError::Foreign(_)), "{malformed}");
         }
         local.check("DBSIZE => :4");
         trim("RANGES 2 7366 15495 3300 7364").expect("it runs");

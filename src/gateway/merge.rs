@@ -94,14 +94,14 @@ fn distinct(frames: &[Vec<u8>], end: fn(&mut Encoder, Mark, usize), out: &mut En
 pub(super) fn common(mut frames: Vec<&[u8]>) -> Vec<&[u8]> {
     frames.sort_by_key(|frame| frame.len());
     let mut common: Vec<_> = frames.iter().take(1).flat_map(|it| scanner::elements(it)).collect();
-    for pair in frames.windows(2) {
+    for [previous, frame] in frames.array_windows() {
         if common.is_empty() {
             break;
         }
         // The common elements so far are parts of the previous frame.
-        let mut candidates = ElementSet::new(&pair[..1], common.len());
+        let mut candidates = ElementSet::new(std::slice::from_ref(previous), common.len());
         common.drain(..).for_each(|element| _ = candidates.insert(0, element));
-        common.extend(scanner::elements(pair[1]).filter(|element| candidates.contains(element)));
+        common.extend(scanner::elements(frame).filter(|element| candidates.contains(element)));
     }
     common
 }

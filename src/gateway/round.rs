@@ -3,6 +3,7 @@
 //! Each request has any number of *parts*, each of which runs on one node. The next round begins
 //! when all requests of this one have their replies.
 
+use std::debug_assert_matches;
 use std::ops::Range;
 
 use super::effect::Effect;
@@ -347,7 +348,7 @@ impl Round {
     #[inline(always)]
     pub fn set(&mut self, index: usize, state: State) {
         let part = &mut self.parts[index];
-        debug_assert!(matches!(part.state, State::Unsent | State::Sent), "it finishes once");
+        debug_assert_matches!(part.state, State::Unsent | State::Sent, "it finishes once");
         let request = &mut self.requests[part.request];
         if part.state == State::Sent {
             self.in_flight -= 1;

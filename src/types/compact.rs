@@ -177,6 +177,7 @@ pub fn prefetch<T>(pointer: *const T) {
 
 #[cfg(test)]
 mod tests {
+
     use super::*;
 
     #[test]

@@ -89,7 +89,7 @@ pub fn has_duplicates<'a>(
         values.clone().map(|value| hasher.hash(value.text(&mut digits))).collect();
     hashes.sort_unstable();
     // The texts need to be compared only if two hashes are equal.
-    hashes.windows(2).any(|pair| pair[0] == pair[1])
+    hashes.array_windows().any(|[one, next]| one == next)
         && values.map(|value| value.to_vec()).collect::<BTreeSet<_>>().len() < hashes.len()
 }
 

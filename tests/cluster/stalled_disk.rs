@@ -1,5 +1,6 @@
 //! A disk that stalls for ten seconds. Only commands that need the disk may wait.
 
+use std::assert_matches;
 use std::fs;
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -94,5 +95,5 @@ fn stalled_disk_causes_no_failover_and_blocks_no_other_client() {
     fs::remove_file(&still).expect("there");
     waits.set_read_limit(Duration::from_secs(120));
     let answer = waits.read().expect("answered at last");
-    assert!(matches!(&answer, Value::Simple(text) if text.starts_with(b"BUMPED")), "{answer}");
+    assert_matches!(&answer, Value::Simple(text) if text.starts_with(b"BUMPED"), "{answer}");
 }

@@ -63,7 +63,7 @@ fn accepted_between_turns(per_cycle: &str) -> u64 {
     let _waiting: Vec<_> = (0..60).map(|_| server.client()).collect();
     server.resume();
     counts.extend((0..TURNS).map(|_| accepted(reply_after_slow(&mut client))));
-    counts.windows(2).map(|it| it[1] - it[0]).max().expect("there are turns")
+    counts.array_windows().map(|[one, next]| next - one).max().expect("there are turns")
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Blocked clients: timeouts and input backpressure.
 
+use std::assert_matches;
 use std::io::{ErrorKind, Write};
 use std::net::TcpStream;
 use std::time::Duration;
@@ -29,7 +30,7 @@ fn input_of_a_blocked_client_is_bounded() {
     // More than the kernel buffers of both sockets hold.
     let pings = encode(&["PING"]).repeat(5_000_000);
     let error = client.write_all(&pings).expect_err("the server stops reading");
-    assert!(matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut), "{error}");
+    assert_matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut, "{error}");
     // The end of the connection waits behind the unread input, so the client stays blocked.
     server.leave_held(&[support::Held::Waiters]);
 }

@@ -1,5 +1,7 @@
 //! Both types in files, replicas, migrations, backups and the gateway.
 
+use std::assert_matches;
+
 use support::shards::{field, info_number, tool};
 use support::{Client, TestCluster, TestServer, Value, eventually, gateway, start_oracle};
 
@@ -26,7 +28,7 @@ fn fill(client: &mut Client) {
 fn contents(server: &TestServer) -> [Value; 4] {
     ["JSON.GET {b}large", "JSON.GET {b}small", "DUMP {b}filter", "DUMP {b}grown"].map(|command| {
         let reply = server.client().run(command);
-        assert!(matches!(reply, Value::Bulk(_)), "{command}: {reply}");
+        assert_matches!(reply, Value::Bulk(_), "{command}: {reply}");
         reply
     })
 }

@@ -1,5 +1,6 @@
 //! The console: logins, what a user sees, where a password goes, and the page in a browser.
 
+use std::assert_matches;
 use std::net::TcpListener;
 use std::process::Command;
 
@@ -74,7 +75,7 @@ impl Viewer {
         let mut latest = None;
         eventually(what, || {
             let reply = self.get();
-            assert!(matches!(reply.status, 200 | 202), "{reply:?}");
+            assert_matches!(reply.status, 200 | 202, "{reply:?}");
             latest = serde_json::from_str(&reply.body).ok();
             latest.as_ref().is_some_and(&holds)
         });

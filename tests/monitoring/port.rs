@@ -1,5 +1,6 @@
 //! The HTTP port: its settings, its access rules and its limits.
 
+use std::assert_matches;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
@@ -98,7 +99,7 @@ fn slow_and_idle_connections_time_out() {
     });
     for mut socket in sockets {
         let ended = socket.read_to_end(&mut Vec::new()).map_err(|error| error.kind());
-        assert!(matches!(ended, Ok(_) | Err(std::io::ErrorKind::ConnectionReset)), "{ended:?}");
+        assert_matches!(ended, Ok(_) | Err(std::io::ErrorKind::ConnectionReset));
         assert!(began.elapsed() >= Duration::from_millis(300));
     }
 }

@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use super::decode::{FrameError, SplitError};
 use super::*;
 use crate::base::rng::seeds;
@@ -102,7 +104,7 @@ fn recorded_gossip_extensions_and_bodies_are_understood() {
     assert_eq!(decoded("publishshard").body, Body::PublishShard(message));
     assert!(decoded("ping-paused").header.message_flags.contains(MessageFlags::PAUSED));
     assert!(decoded("auth-req").header.message_flags.contains(MessageFlags::FORCE_ACK));
-    assert!(matches!(decoded("fail").body, Body::Fail(_)));
+    assert_matches!(decoded("fail").body, Body::Fail(_));
 }
 
 #[test]
@@ -152,10 +154,10 @@ fn extensions_of_later_versions_round_trip() {
     // Without the EXT_DATA flag, the extension count is ignored.
     let mut unflagged = bytes.to_vec();
     unflagged[2253] = 0;
-    assert!(matches!(
+    assert_matches!(
         Frame::decode(&Bytes::from(unflagged)),
         Err(FrameError::Length { declared: HEADER_LEN, .. })
-    ));
+    );
 }
 
 /// Writes `field` at `offset` of a recorded frame and decodes it.
@@ -185,11 +187,11 @@ fn every_malformed_field_has_its_own_error() {
         let frame = with("meet-with-hostname", HEADER_LEN + 8, bad).expect("the rest is valid");
         assert_eq!(heartbeat(&frame).extensions, [], "an invalid name is dropped: {bad:?}");
     }
-    assert!(matches!(
+    assert_matches!(
         with("meet-with-hostname", HEADER_LEN, &[0xff, 0xff, 0xff, 0xf8]),
         Err(FrameError::Truncated { .. })
-    ));
-    assert!(matches!(with("publish", HEADER_LEN, &[0xff; 8]), Err(FrameError::Truncated { .. })));
+    );
+    assert_matches!(with("publish", HEADER_LEN, &[0xff; 8]), Err(FrameError::Truncated { .. }));
 }
 
 #[test]

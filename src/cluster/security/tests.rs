@@ -141,8 +141,8 @@ fn neighboring_rounds_allow_each_others_links_and_the_ends_do_not() {
         [off, policy("", "1", false), policy("1", "", true), one.clone()],
         [one, policy("1", "2", false), policy("2", "1", false), two],
     ] {
-        for pair in rounds.windows(2) {
-            assert!(pair[0].allows(&pair[1].wanted) && pair[1].allows(&pair[0].wanted), "{pair:?}");
+        for [one, next] in rounds.array_windows() {
+            assert!(one.allows(&next.wanted) && next.allows(&one.wanted), "{one:?}, {next:?}");
         }
         assert!(!rounds[3].allows(&rounds[0].wanted), "{rounds:?}");
         assert!(!rounds[3].is_open_to_all());

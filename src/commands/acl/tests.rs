@@ -1,5 +1,7 @@
 //! Tests of ACL denials and the ACL log in a server.
 
+use std::assert_matches;
+
 use crate::config::Settings;
 use crate::engine::testing::Local;
 use crate::resp::Value;
@@ -173,6 +175,6 @@ fn changes_go_to_the_control_plane_and_leave_no_secrets_in_a_log() {
     let mut local = Local::default();
     local.feed(b"ACL SETUSER u on >secret\r\n");
     let ask = local.control_requests.take().expect("a request");
-    assert!(matches!(&ask.request, Request::Acl(AclRequest::SetUser { name, .. }) if name == b"u"));
+    assert_matches!(&ask.request, Request::Acl(AclRequest::SetUser { name, .. }) if name == b"u");
     assert!(!format!("{ask:?}").contains("secret"));
 }

@@ -25,7 +25,7 @@ impl<'a> Pattern<'a> {
             return Pattern::Constant;
         };
         let (before, after) = (&text[..star], &text[star + 1..]);
-        let arrow = after.windows(2).position(|pair| pair == b"->");
+        let arrow = after.array_windows().position(|pair| pair == b"->");
         match arrow.filter(|&arrow| arrow + 2 < after.len()) {
             Some(arrow) => {
                 Pattern::Key { before, after: &after[..arrow], field: Some(&after[arrow + 2..]) }

@@ -99,7 +99,7 @@ fn admit_merge(edit: &mut Edit<'_>, matches: &[Match<'_>], patch: &Json<'_>) -> 
 fn has_overlap(matches: &[Match<'_>]) -> bool {
     let mut locations: Vec<&[u32]> = matches.iter().map(|it| &it.location[..]).collect();
     locations.sort_unstable();
-    locations.windows(2).any(|pair| pair[1].starts_with(pair[0]))
+    locations.array_windows().any(|[outer, inner]| inner.starts_with(outer))
 }
 
 fn add_member(

@@ -1,6 +1,7 @@
 //! In-process tests of the set commands' surprising cases. The expected replies are those of
 //! redis-server 7.0.
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 
 use crate::engine::testing::{Local, show};
@@ -163,7 +164,7 @@ fn resp3_has_sets() {
     }
     for line in ["SRANDMEMBER s 1", "SRANDMEMBER t 1", "SMISMEMBER s a"] {
         let args: Vec<&str> = line.split(' ').collect();
-        assert!(matches!(local.run(&args), Value::Array(_)), "{line}");
+        assert_matches!(local.run(&args), Value::Array(_), "{line}");
     }
     assert!(is_set(&local.run(&["SPOP", "s", "1"])));
 }

@@ -16,7 +16,7 @@ fn patterns_find_names_and_aliases_and_hidden_settings_only_by_name() {
 fn every_name_is_declared_once_and_its_default_is_a_value() {
     let mut names: Vec<_> = TABLE.iter().flat_map(|setting| setting.spec.names()).collect();
     names.sort_unstable();
-    assert!(names.windows(2).all(|pair| pair[0] != pair[1]), "{names:?}");
+    assert!(names.array_windows().all(|[one, next]| one != next), "{names:?}");
     let defaults = Settings::default();
     for setting in TABLE {
         assert!(!setting.spec.doc[0].trim().is_empty(), "{}", setting.spec.name);

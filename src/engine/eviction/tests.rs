@@ -41,7 +41,7 @@ fn more_tenacity_is_more_time() {
     assert_eq!(times[0], Duration::ZERO);
     assert_eq!(times[10], Duration::from_micros(500));
     assert_eq!(times[20], Duration::from_millis(1));
-    assert!(times.windows(2).all(|pair| pair[0] < pair[1]));
+    assert!(times.array_windows().all(|[one, next]| one < next));
 }
 
 #[test]

@@ -12,6 +12,8 @@ mod scripts;
 mod tables;
 mod waits;
 
+use std::assert_matches;
+
 use super::testing::{Local, show};
 use crate::base::{Millis, Rng};
 use crate::config::Settings;
@@ -101,7 +103,7 @@ fn control_request_blocks_the_following_requests() {
     let mut local = Local::default();
     assert_eq!(local.feed(b"SET a 1\r\nCONFIG SET timeout 7\r\nGET a\r\n"), [Value::ok()]);
     let ask = local.control_requests.take().expect("posted");
-    assert!(matches!(ask.request, Request::Config(ConfigRequest::Set { .. })));
+    assert_matches!(ask.request, Request::Config(ConfigRequest::Set { .. }));
     let ticket = ask.from.expect("somebody waits").ticket;
     let late = Mail::Reply { ticket: ticket + 1, answer: Ok(Value::Int(0)) };
     assert_eq!(local.deliver(late), []);

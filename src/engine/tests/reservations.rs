@@ -1,5 +1,6 @@
 //! Tests of sessions that wait for a slot reservation.
 
+use std::assert_matches;
 use std::collections::VecDeque;
 use std::task::Waker;
 
@@ -41,7 +42,7 @@ fn blocked_client_is_rechecked_once_however_often_its_other_key_changes() {
         });
         let mut mail = VecDeque::new();
         consumer.client().shared.collect(Waker::noop(), &mut mail);
-        assert!(matches!(mail.make_contiguous(), [Mail::Recheck]), "{mail:?}");
+        assert_matches!(mail.make_contiguous(), [Mail::Recheck]);
     }
 }
 
@@ -74,7 +75,7 @@ fn time_and_permissions_are_those_after_the_wait_for_a_lock() {
         assert!(get.join().expect("a reply").starts_with("-NOPERM"));
         let expires = local.another(0).run(&["PEXPIRETIME", "k"]);
         let is_late = |at| at >= (earliest.0 + 3_600_000 - 1) as i64;
-        assert!(matches!(expires, crate::resp::Value::Int(at) if is_late(at)), "{expires:?}");
+        assert_matches!(expires, crate::resp::Value::Int(at) if is_late(at));
     });
 }
 

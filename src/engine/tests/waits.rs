@@ -1,5 +1,7 @@
 //! Tests of events that arrive while a connection waits, and of their effect on its replies.
 
+use std::assert_matches;
+
 use crate::base::Millis;
 use crate::config::Settings;
 use crate::engine::testing::{Local, show};
@@ -26,7 +28,7 @@ fn acknowledge(local: &Local) {
 /// Completes the connection's pending control request.
 fn answer(local: &mut Local) -> Vec<String> {
     let ask = local.control_requests.take().expect("posted");
-    assert!(matches!(ask.request, Request::Config(ConfigRequest::Set { .. })));
+    assert_matches!(ask.request, Request::Config(ConfigRequest::Set { .. }));
     let ticket = ask.from.expect("somebody waits").ticket;
     shown(&local.deliver(Mail::Reply { ticket, answer: Ok(Value::ok()) }))
 }

@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use proptest::collection::vec;
 use proptest::prelude::*;
 
@@ -74,7 +76,7 @@ fn trailing_zeros_count_as_truncation() {
             let whole_too = usize::from(written == whole.len());
             assert_eq!(commands, 1 + whole_too, "{written} bytes and {zeros} zeros");
             assert_eq!(safe as usize, whole.len() * (1 + whole_too));
-            assert!(matches!(error, Some(ScanError::Content { is_end: true, .. })), "{error:?}");
+            assert_matches!(error, Some(ScanError::Content { is_end: true, .. }));
             // Zeros that are followed by data are not a truncated end.
             let (_, _, error) = scan(&[&bytes, whole.as_slice()].concat());
             assert!(error.is_some_and(|error| !error.to_string().contains("zero bytes")));

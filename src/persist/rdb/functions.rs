@@ -62,6 +62,8 @@ pub fn read(payload: &[u8]) -> Result<Vec<Vec<u8>>, PayloadError> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -80,8 +82,8 @@ mod tests {
         for at in 0..payload.len() {
             let mut damaged = payload.clone();
             damaged[at] ^= 0x40;
-            assert!(matches!(read(&damaged), Err(PayloadError::Footer)), "byte {at}");
+            assert_matches!(read(&damaged), Err(PayloadError::Footer), "byte {at}");
         }
-        assert!(matches!(read(&payload[..5]), Err(PayloadError::Footer)));
+        assert_matches!(read(&payload[..5]), Err(PayloadError::Footer));
     }
 }

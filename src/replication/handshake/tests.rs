@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::select;
@@ -236,6 +238,6 @@ fn a_cluster_replica_identifies_its_peer_before_psync() {
     let standalone = "-ERR This instance has cluster support disabled";
     assert_eq!(replies(None, &[standalone]), [Action::Fail(Failure::Standalone)]);
     for actions in [replies(None, &["-NOPERM"]), replies(Some(Some("user")), &["+OK"])] {
-        assert!(matches!(actions[..], [Action::ConfirmPrimary, Action::Send(_)]), "{actions:?}");
+        assert_matches!(actions[..], [Action::ConfirmPrimary, Action::Send(_)], "{actions:?}");
     }
 }

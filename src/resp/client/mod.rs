@@ -120,7 +120,7 @@ impl ReplyDecoder {
     /// The length of the first line without its CRLF, or `None` if it is incomplete.
     fn line_len(&mut self, input: &[u8]) -> Result<Option<usize>, ReplyError> {
         let from = self.searched.saturating_sub(1); // A read may end between CR and LF.
-        let found = input[from.min(input.len())..].windows(2).position(|pair| pair == b"\r\n");
+        let found = input[from.min(input.len())..].array_windows().position(|pair| pair == b"\r\n");
         self.searched = found.map_or(input.len(), |offset| from + offset);
         match found {
             _ if self.searched > LINE_MAX => Err(ReplyError::TooLongLine),

@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use proptest::prelude::*;
 
 use super::*;
@@ -138,24 +140,24 @@ fn replies_of_real_servers_are_understood() {
 fn deep_long_and_endless_replies_are_refused() {
     let deep = |depth| [b"*1\r\n".repeat(depth), b":1\r\n".to_vec()].concat();
     assert_eq!(decode_all(&deep(DEPTH_MAX), 100).expect("allowed").len(), 1);
-    assert!(matches!(decode_all(&deep(DEPTH_MAX + 1), 100), Err(ReplyError::TooDeep)));
-    assert!(matches!(decode_all(&deep(100_000), 1460), Err(ReplyError::TooDeep)));
+    assert_matches!(decode_all(&deep(DEPTH_MAX + 1), 100), Err(ReplyError::TooDeep));
+    assert_matches!(decode_all(&deep(100_000), 1460), Err(ReplyError::TooDeep));
 
     let announced = |text: String| decode_all(text.as_bytes(), 100);
     assert!(announced(format!("*{ELEMENTS_MAX}\r\n")).expect("allowed").is_empty());
     let more = format!("*{}\r\n", ELEMENTS_MAX + 1);
-    assert!(matches!(announced(more), Err(ReplyError::TooManyElements)));
+    assert_matches!(announced(more), Err(ReplyError::TooManyElements));
     let nested = format!("*2\r\n%{}\r\n", ELEMENTS_MAX / 2);
-    assert!(matches!(announced(nested), Err(ReplyError::TooManyElements)));
+    assert_matches!(announced(nested), Err(ReplyError::TooManyElements));
     let huge = format!("%{}\r\n", i64::MAX);
-    assert!(matches!(announced(huge), Err(ReplyError::TooManyElements)));
+    assert_matches!(announced(huge), Err(ReplyError::TooManyElements));
     assert!(announced(format!("${STRING_MAX}\r\n")).expect("allowed").is_empty());
-    assert!(matches!(announced(format!("${}\r\n", STRING_MAX + 1)), Err(ReplyError::BadLength)));
-    assert!(matches!(announced("$?\r\n".into()), Err(ReplyError::BadLength)));
-    assert!(matches!(announced("*-2\r\n".into()), Err(ReplyError::BadLength)));
-    assert!(matches!(announced("x\r\n".into()), Err(ReplyError::UnknownKind(b'x'))));
+    assert_matches!(announced(format!("${}\r\n", STRING_MAX + 1)), Err(ReplyError::BadLength));
+    assert_matches!(announced("$?\r\n".into()), Err(ReplyError::BadLength));
+    assert_matches!(announced("*-2\r\n".into()), Err(ReplyError::BadLength));
+    assert_matches!(announced("x\r\n".into()), Err(ReplyError::UnknownKind(b'x')));
     let endless = "+".repeat(LINE_MAX + 2);
-    assert!(matches!(announced(endless), Err(ReplyError::TooLongLine)));
+    assert_matches!(announced(endless), Err(ReplyError::TooLongLine));
 }
 
 /// A decoder that restarted after every read would scan 10 GB here.

@@ -1,5 +1,6 @@
 //! The Lua stack as a Rust function sees it, with the function's arguments at the bottom.
 
+use std::assert_matches;
 use std::cell::Cell;
 use std::os::raw::{c_int, c_void};
 use std::{ptr, slice};
@@ -321,7 +322,7 @@ impl<'lua> Frame<'lua> {
     {
         let _ = function;
         let first = self.top() + 1 - values;
-        assert!(matches!(self.kind(first), Kind::Userdata | Kind::Address), "settings come first");
+        assert_matches!(self.kind(first), Kind::Userdata | Kind::Address, "settings come first");
         // SAFETY: there is a value of `F`, and the values are on top.
         unsafe { ffi::lua_pushcclosure(self.state, native::call::<F>, values as c_int) }
     }

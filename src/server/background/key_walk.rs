@@ -71,6 +71,7 @@ impl KeyWalk {
 
 #[cfg(test)]
 mod tests {
+
     use super::*;
     use crate::base::Millis;
     use crate::engine::testing::Local;

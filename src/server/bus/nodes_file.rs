@@ -214,6 +214,7 @@ fn failed(what: &'static str, path: &Path, cause: io::Error) -> NodesFileError {
 
 #[cfg(test)]
 mod tests {
+
     use super::*;
 
     #[test]

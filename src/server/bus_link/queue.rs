@@ -152,6 +152,7 @@ impl Sending {
 
 #[cfg(test)]
 mod tests {
+
     use tokio::io::AsyncReadExt;
 
     use super::*;

@@ -1,5 +1,7 @@
 //! Tests of the slot state: the rules of a transfer within one log, and the text forms.
 
+use std::assert_matches;
+
 use super::*;
 use crate::base::{ConfigEpoch, Slot, SlotSet};
 use crate::shard::{LogState, RECORD_PREFIX, Term};
@@ -74,7 +76,7 @@ fn first_decision_in_the_log_stands() {
     assert_eq!(state_after(&[abort.clone(), acquire.clone()]).owned, slots(0..100));
     let acquired = state_after(&[acquire, abort]);
     assert_eq!(acquired.owned, slots(0..110));
-    assert!(matches!(acquired.decisions[&foreign(1)], Decision::Acquired(_)));
+    assert_matches!(acquired.decisions[&foreign(1)], Decision::Acquired(_));
 }
 
 #[test]

@@ -66,6 +66,7 @@ impl KeyWalks {
 
 #[cfg(test)]
 mod tests {
+
     use super::*;
     use crate::keyspace::samples::StoredSampler;
 

@@ -164,6 +164,8 @@ fn parse_slots(member: &mut Member, text: &str) -> Option<()> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     const TEXT: &str = "\
@@ -187,7 +189,7 @@ e7d1eecce10fd6bb5eb35b9f99a514335d9ba9ca :30001@31001 myself,master - 0 0 1 conn
         assert_eq!(last_pong_millis(TEXT, suspected.id), Some(1_426_238_316_232));
         assert!(myself.is_myself && myself.address.host.is_empty());
         assert_eq!(myself.open[0].direction, Direction::To(suspected.id));
-        assert!(matches!(myself.open[1].direction, Direction::From(_)));
+        assert_matches!(myself.open[1].direction, Direction::From(_));
     }
 
     #[test]

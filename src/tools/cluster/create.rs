@@ -60,8 +60,8 @@ struct Planned {
 pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError> {
     let mut addresses = options.nodes.clone();
     addresses.sort();
-    if let Some(twice) = addresses.windows(2).find(|pair| pair[0] == pair[1]) {
-        return Err(ToolError::Usage(format!("{} is named twice", twice[0])));
+    if let Some([twice, _]) = addresses.array_windows().find(|[one, next]| one == next) {
+        return Err(ToolError::Usage(format!("{twice} is named twice")));
     }
     let candidates = suitable_nodes(session, options)?;
     for (index, one) in candidates.iter().enumerate() {

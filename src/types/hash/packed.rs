@@ -110,7 +110,7 @@ fn encode(times: impl Iterator<Item = Option<Millis>>) -> Option<Encoded> {
     let times: SmallVec<Option<Millis>, 32> = times.collect();
     let (first, last) = (times.iter().flatten().min()?.0, times.iter().flatten().max()?.0);
     let width = width_of(last - first + 1);
-    let mut bytes: Encoded = smallvec::from_elem(0, HEADER + times.len() * width);
+    let mut bytes = Encoded::from_elem(0, HEADER + times.len() * width);
     bytes[..TIME_BYTES].copy_from_slice(&first.to_le_bytes()[..TIME_BYTES]);
     bytes[TIME_BYTES] = width as u8;
     for (place, at) in bytes[HEADER..].chunks_exact_mut(width).zip(&times) {

@@ -1,3 +1,4 @@
+use std::assert_matches;
 use std::collections::BTreeMap;
 
 use proptest::collection::vec;
@@ -25,7 +26,7 @@ fn a_small_hash_has_the_bytes_of_redis() {
     assert!(!hash.insert(b"n", b"123456", &limits));
     let bytes = b"\x17\0\0\0\x04\0\x82f1\x03\x82v1\x03\x81n\x02\xf2\x40\xe2\x01\x04\xff";
     assert_eq!(hash.as_listpack().as_deref(), Some(&bytes[..]));
-    assert!(matches!(hash.get(b"n"), Some(ValueRef::Int(123_456))));
+    assert_matches!(hash.get(b"n"), Some(ValueRef::Int(123_456)));
     assert_eq!((hash.get(b"n").map(|value| value.len()), hash.heap_bytes()), (Some(6), 24));
     let copy = Hash::from_listpack(bytes, &limits).expect("well formed");
     assert_eq!(contents(&copy), contents(&hash));

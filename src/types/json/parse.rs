@@ -149,7 +149,7 @@ impl Names {
             return self.has_repeat;
         }
         self.hashes.sort_unstable();
-        self.hashes.windows(2).any(|pair| pair[0] == pair[1])
+        self.hashes.array_windows().any(|[one, next]| one == next)
     }
 }
 

@@ -1,5 +1,6 @@
 //! The binary under test, started with a command line of the test's choice.
 
+use std::assert_matches;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
@@ -90,7 +91,7 @@ impl Program {
     pub fn connect(&mut self, port: u16) -> Client {
         let mut client = None;
         eventually("the program listens", || {
-            assert!(matches!(self.child.try_wait(), Ok(None)), "the program has ended");
+            assert_matches!(self.child.try_wait(), Ok(None), "the program has ended");
             client = Client::try_connect(port).ok();
             client.is_some()
         });

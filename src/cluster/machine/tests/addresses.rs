@@ -1,5 +1,7 @@
 //! Tests of address discovery: announced, observed and gossiped addresses.
 
+use std::assert_matches;
+
 use super::*;
 
 impl Fixture {
@@ -54,7 +56,7 @@ fn an_address_changes_only_when_the_node_answers_at_the_new_one() {
     fixture.answers(link, 'b');
     let moved = fixture.node(id('b')).expect("known");
     assert_eq!((moved.gossip.address.ip.as_str(), moved.gossip.outbound), ("10.0.9.2", Some(link)));
-    assert!(matches!(fixture.actions[0], Action::Persist { .. }));
+    assert_matches!(fixture.actions[0], Action::Persist { .. });
     assert!(
         fixture.actions.iter().any(|done| matches!(done, Action::CloseLink(it) if *it == known))
     );
@@ -62,7 +64,7 @@ fn an_address_changes_only_when_the_node_answers_at_the_new_one() {
     // A connection attempt to the old address completes late.
     fixture.actions.clear();
     let late = fixture.connected(id('b'), "10.0.0.2");
-    assert!(matches!(fixture.actions[..], [Action::CloseLink(it)] if it == late));
+    assert_matches!(fixture.actions[..], [Action::CloseLink(it)] if it == late);
     assert_eq!(fixture.node(id('b')).and_then(|node| node.gossip.outbound), Some(link));
 }
 

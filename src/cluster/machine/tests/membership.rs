@@ -1,5 +1,7 @@
 //! Tests of cluster membership: MEET, gossip, FORGET and links.
 
+use std::assert_matches;
+
 use super::*;
 
 #[test]
@@ -138,7 +140,7 @@ fn peers_that_read_extensions_get_all_of_them() {
     header.message_flags = MessageFlags::EXT_DATA;
     fixture.receive(header, heartbeat(HeartbeatKind::Ping, vec![]));
     fixture.ping_from('b', vec![]);
-    assert!(matches!(extensions(&mut fixture)[..], [Extension::ShardId(_)]));
+    assert_matches!(extensions(&mut fixture)[..], [Extension::ShardId(_)]);
 }
 
 #[test]
@@ -217,7 +219,7 @@ fn published_messages_are_forwarded_to_and_from_known_nodes() {
     let header = fixture.header_of('b');
     fixture.receive(header, Body::PublishShard(message()));
     let last = fixture.actions.pop();
-    assert!(matches!(last, Some(Action::Deliver { shard: true, .. })), "{last:?}");
+    assert_matches!(last, Some(Action::Deliver { shard: true, .. }));
     let stranger = Header { sender: id('f'), ..fixture.header_of('b') };
     let link = fixture.accept("10.0.0.6");
     fixture.actions.clear();

@@ -1,5 +1,7 @@
 //! Tests of slot ownership: claims, config epochs and lost slots.
 
+use std::assert_matches;
+
 use super::*;
 use crate::base::epoch::ceiling;
 
@@ -183,7 +185,7 @@ fn any_known_node_can_raise_the_current_epoch_but_not_lower_it() {
     let header = Header { current_epoch: Epoch(50), ..fixture.header_of('e') };
     fixture.receive(header, heartbeat(HeartbeatKind::Pong, vec![]));
     assert_eq!(fixture.machine.current_epoch(), Epoch(50));
-    assert!(matches!(fixture.actions[0], Action::Persist { .. }));
+    assert_matches!(fixture.actions[0], Action::Persist { .. });
     let header = Header { current_epoch: Epoch(40), ..fixture.header_of('e') };
     fixture.receive(header, heartbeat(HeartbeatKind::Pong, vec![]));
     assert_eq!(fixture.machine.current_epoch(), Epoch(50));

@@ -1,5 +1,7 @@
 //! Links of both kinds on one node: the order of ports in frames, and the replacement of a link.
 
+use std::assert_matches;
+
 use super::*;
 
 impl Fixture {
@@ -59,7 +61,7 @@ fn outdated_link_is_used_until_its_replacement_is_open() {
     for link in [inbound, old, old] {
         fixture.step(Input::Outdated { link });
     }
-    assert!(matches!(fixture.actions[..], [Action::Reconnect { node, .. }] if node == id('b')));
+    assert_matches!(fixture.actions[..], [Action::Reconnect { node, .. }] if node == id('b'));
     fixture.step(Input::ConnectFailed { node: id('b') });
     assert_eq!(fixture.node(id('b')).and_then(|node| node.gossip.outbound), Some(old));
 

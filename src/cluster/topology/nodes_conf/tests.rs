@@ -224,7 +224,7 @@ fn ranges_are_the_maximal_runs_of_any_set() {
         let runs = ranges(&slots);
         let members = runs.iter().flat_map(|(first, last)| first.number()..=last.number());
         assert!(members.eq(slots.iter().map(Slot::number)), "seed {seed}");
-        let apart = |pair: &[(Slot, Slot)]| pair[0].1.number() + 1 < pair[1].0.number();
-        assert!(runs.windows(2).all(apart), "seed {seed}");
+        let apart = |[one, next]: &[(Slot, Slot); 2]| one.1.number() + 1 < next.0.number();
+        assert!(runs.array_windows().all(apart), "seed {seed}");
     }
 }

@@ -197,6 +197,7 @@ impl Host for SuspendingHost<'_> {
 
 #[cfg(test)]
 mod tests {
+
     use super::*;
     use crate::commands::Table;
     use crate::commands::scripting::proof::prove;

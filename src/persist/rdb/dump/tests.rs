@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use proptest::collection::{btree_map, vec};
 use proptest::prelude::*;
 
@@ -272,15 +274,12 @@ fn pending_entry_belongs_to_one_consumer() {
     let good = body(&[consumer(b"a", &[]), consumer(b"b", &[&id])]);
     assert!(matches!(read(&sealed(&good), &limits(512)), Ok(Loaded::Stream(_))));
     let nobody = fault(&body(&[consumer(b"a", &[])]));
-    assert!(matches!(nobody, Fault::Malformed("pending entry without a consumer")));
+    assert_matches!(nobody, Fault::Malformed("pending entry without a consumer"));
     for both in [&[&id[..], &id][..], &[&id, &[0; 16]]] {
         let twice = fault(&body(&[consumer(b"a", both)]));
-        assert!(matches!(twice, Fault::Malformed("pending entry of a consumer")));
+        assert_matches!(twice, Fault::Malformed("pending entry of a consumer"));
     }
-    assert!(matches!(
-        fault(&body(&[consumer(b"a", &[&id]), consumer(b"a", &[])])),
-        Fault::Duplicate
-    ));
+    assert_matches!(fault(&body(&[consumer(b"a", &[&id]), consumer(b"a", &[])])), Fault::Duplicate);
 }
 
 /// Redis 8.8 after `XDEL s 3` and `XTRIM s MINID ~ 3 DELREF`, with three entries per node.
@@ -312,11 +311,11 @@ fn collections_of_other_versions_are_read() {
         assert_eq!(elements(&loaded), expected, "{body:x?}");
     }
     let nan = b"\x05\x01\x01a\0\0\0\0\0\0\xf8\x7f";
-    assert!(matches!(fault(nan), Fault::Malformed("score")));
-    assert!(matches!(fault(b"\x03\x01\x01a\xfd"), Fault::Malformed("score")));
-    assert!(matches!(fault(b"\x03\x01\x01a\x01x"), Fault::Malformed("score")));
-    assert!(matches!(fault(b"\x02\x02\x01a\x01a"), Fault::Duplicate));
-    assert!(matches!(fault(b"\x12\x01\x03\x01a"), Fault::Malformed("list node")));
+    assert_matches!(fault(nan), Fault::Malformed("score"));
+    assert_matches!(fault(b"\x03\x01\x01a\xfd"), Fault::Malformed("score"));
+    assert_matches!(fault(b"\x03\x01\x01a\x01x"), Fault::Malformed("score"));
+    assert_matches!(fault(b"\x02\x02\x01a\x01a"), Fault::Duplicate);
+    assert_matches!(fault(b"\x12\x01\x03\x01a"), Fault::Malformed("list node"));
 }
 
 #[test]
@@ -333,29 +332,29 @@ fn bad_footer_and_bad_value_give_different_errors() {
     newer.extend(checksum(&newer).to_le_bytes());
     assert!(matches!(read(&newer, &limits(512)), Err(DumpError::Footer)), "a newer version");
 
-    assert!(matches!(fault(b""), Fault::Truncated));
-    assert!(matches!(fault(b"\x00\x05hell"), Fault::Truncated));
-    assert!(matches!(fault(b"\x06\x01a"), Fault::UnknownType(6)));
-    assert!(matches!(fault(b"\x00\xc4"), Fault::UnknownEncoding(4)));
-    assert!(matches!(fault(b"\x04\xc0\x01"), Fault::NotALength));
-    assert!(matches!(fault(b"\x04\x00"), Fault::Empty));
-    assert!(matches!(fault(b"\x10\x07\x07\0\0\0\0\0\xff"), Fault::Empty));
-    assert!(matches!(fault(b"\x04\x02\x01f\x011\x01f\x012"), Fault::Duplicate));
-    assert!(matches!(fault(b"\x00\xc3\x02\x05\x00a"), Fault::BadCompression));
+    assert_matches!(fault(b""), Fault::Truncated);
+    assert_matches!(fault(b"\x00\x05hell"), Fault::Truncated);
+    assert_matches!(fault(b"\x06\x01a"), Fault::UnknownType(6));
+    assert_matches!(fault(b"\x00\xc4"), Fault::UnknownEncoding(4));
+    assert_matches!(fault(b"\x04\xc0\x01"), Fault::NotALength);
+    assert_matches!(fault(b"\x04\x00"), Fault::Empty);
+    assert_matches!(fault(b"\x10\x07\x07\0\0\0\0\0\xff"), Fault::Empty);
+    assert_matches!(fault(b"\x04\x02\x01f\x011\x01f\x012"), Fault::Duplicate);
+    assert_matches!(fault(b"\x00\xc3\x02\x05\x00a"), Fault::BadCompression);
 }
 
 #[test]
 fn a_length_that_lies_reserves_no_memory() {
-    assert!(matches!(fault(b"\x00\x81\xff\xff\xff\xff\xff\xff\xff\xff"), Fault::Truncated));
-    assert!(matches!(fault(b"\x00\x81\x7f\xff\xff\xff\xff\xff\xff\xffabc"), Fault::Truncated));
-    assert!(matches!(fault(b"\x04\x81\xff\xff\xff\xff\xff\xff\xff\xff"), Fault::Truncated));
+    assert_matches!(fault(b"\x00\x81\xff\xff\xff\xff\xff\xff\xff\xff"), Fault::Truncated);
+    assert_matches!(fault(b"\x00\x81\x7f\xff\xff\xff\xff\xff\xff\xffabc"), Fault::Truncated);
+    assert_matches!(fault(b"\x04\x81\xff\xff\xff\xff\xff\xff\xff\xff"), Fault::Truncated);
     let compressed = b"\x00\xc3\x02\x81\x7f\xff\xff\xff\xff\xff\xff\xff\x00a";
-    assert!(matches!(fault(compressed), Fault::BadCompression));
+    assert_matches!(fault(compressed), Fault::BadCompression);
     let mut limits = limits(512);
     limits.zset.entries = 1 << 40;
     let members = sealed(b"\x05\x81\x7f\xff\xff\xff\xff\xff\xff\xff\x01a");
     let Err(DumpError::Value(error)) = read(&members, &limits) else { panic!("cut off") };
-    assert!(matches!(error.fault, Fault::Truncated));
+    assert_matches!(error.fault, Fault::Truncated);
 }
 
 #[derive(Clone, Debug)]
@@ -511,11 +510,11 @@ fn expiring_fields_are_read_and_written_as_redis_does() {
         assert!(again.expiring().eq(hash.expiring()));
         assert_eq!(again.len(), hash.len());
     }
-    assert!(matches!(fault(b"\x18\0\0\0\0\0\0\0\0\x02\0\x01a\x01b\0\x01a\x01c"), Fault::Duplicate));
+    assert_matches!(fault(b"\x18\0\0\0\0\0\0\0\0\x02\0\x01a\x01b\0\x01a\x01c"), Fault::Duplicate);
     let odd = b"\x19\0\0\0\0\0\0\0\0\x0b\x0b\0\0\0\x02\0\x01\x01\x02\x01\xff";
-    assert!(matches!(fault(odd), Fault::Malformed("listpack")));
+    assert_matches!(fault(odd), Fault::Malformed("listpack"));
     let beyond = b"\x18\xff\xff\xff\xff\xff\xff\xff\x7f\x01\x01\x01a\x01b";
-    assert!(matches!(fault(beyond), Fault::Malformed("time of a field")));
+    assert_matches!(fault(beyond), Fault::Malformed("time of a field"));
 }
 
 /// Reads a payload of Valkey 9. A type of one dialect is refused under the other's version.
@@ -533,12 +532,12 @@ fn expiring_fields_are_read_as_valkey_writes_them() {
     let never = &[0xff; 8][..];
     let pair = [b"\x01a\x01b", never].concat();
     let hash = |pairs: &[&[u8]]| [b"\x16", &[pairs.len() as u8][..], &pairs.concat()].concat();
-    assert!(matches!(fault(VERSION, &hash(&[&pair])), Fault::UnknownType(22)));
-    assert!(matches!(fault(VERSION_VALKEY, &hash(&[&pair, &pair])), Fault::Duplicate));
+    assert_matches!(fault(VERSION, &hash(&[&pair])), Fault::UnknownType(22));
+    assert_matches!(fault(VERSION_VALKEY, &hash(&[&pair, &pair])), Fault::Duplicate);
     let before = hash(&[&[b"\x01a\x01b\xfe", &never[1..]].concat()]);
-    assert!(matches!(fault(VERSION_VALKEY, &before), Fault::Malformed("time")));
+    assert_matches!(fault(VERSION_VALKEY, &before), Fault::Malformed("time"));
     let theirs = b"\x18\0\0\0\0\0\0\0\0\x01\0\x01a\x01b";
-    assert!(matches!(fault(VERSION_VALKEY, theirs), Fault::UnknownType(24)));
+    assert_matches!(fault(VERSION_VALKEY, theirs), Fault::UnknownType(24));
 }
 
 /// A listpack would store -0 as the integer 0, but Redis loads large sets without a listpack.
@@ -574,8 +573,8 @@ fn large_collection_with_a_duplicate_or_a_false_count_is_refused() {
                 panic!("type {kind} with {count} elements is accepted")
             };
             match count {
-                u64::MAX => assert!(matches!(error.fault, Fault::Truncated), "{error}"),
-                _ => assert!(matches!(error.fault, Fault::Duplicate), "{error}"),
+                u64::MAX => assert_matches!(error.fault, Fault::Truncated, "{error}"),
+                _ => assert_matches!(error.fault, Fault::Duplicate, "{error}"),
             }
         }
     }

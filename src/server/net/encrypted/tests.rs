@@ -1,5 +1,6 @@
 //! Sessions over an in-memory socket that moves a chosen number of bytes at a time.
 
+use std::assert_matches;
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, IoSlice};
 use std::sync::Arc;
@@ -131,14 +132,14 @@ fn keepalive_that_fills_the_socket_is_completed_by_the_next_write() {
     let refused = session.write_once(&mut pipe, b"\n").expect_err("the socket is full");
     assert_eq!(refused.kind(), ErrorKind::WouldBlock);
     pipe.capacity = usize::MAX;
-    assert!(matches!(session.write(&mut pipe, &[IoSlice::new(b"ACK")]), Poll::Ready(Ok(3))));
-    assert!(matches!(session.close(&mut pipe), Poll::Ready(Ok(()))));
+    assert_matches!(session.write(&mut pipe, &[IoSlice::new(b"ACK")]), Poll::Ready(Ok(3)));
+    assert_matches!(session.close(&mut pipe), Poll::Ready(Ok(())));
     let mut received = Vec::new();
     assert!(server.drain(&mut client, 2, &mut received).expect("read"), "an end of file");
     assert_eq!(received, b"\nACK");
     let (session, mut pipe) = server.towards(&mut client, usize::MAX);
     let reply = session.write(&mut pipe, &[IoSlice::new(b"+OK")]);
-    assert!(matches!(reply, Poll::Ready(Ok(3))), "a half-closed peer still gets its reply");
+    assert_matches!(reply, Poll::Ready(Ok(3)), "a half-closed peer still gets its reply");
 }
 
 #[test]

@@ -142,7 +142,7 @@ impl<'a> Certificate<'a> {
 
 /// Verifies the signatures from the root downward, so that only keys that a CA has signed are used.
 pub(super) fn check_signatures(chain: &[&Certificate<'_>]) -> Result<(), CertificateError> {
-    chain.windows(2).rev().try_for_each(|pair| pair[0].check_signed_by(pair[1]))
+    chain.array_windows().rev().try_for_each(|[subject, issuer]| subject.check_signed_by(issuer))
 }
 
 /// Checks everything but the signatures.

@@ -28,7 +28,7 @@ pub fn exercise_certificates(mut der: &[u8]) -> bool {
     }
     let now = UnixTime::since_unix_epoch(Duration::from_secs(1_800_000_000));
     let chain: Vec<_> = certificates.iter().collect();
-    let is_linked = chain.windows(2).all(|pair| pair[1].is_named_by(pair[0]));
+    let is_linked = chain.array_windows().all(|[subject, issuer]| issuer.is_named_by(subject));
     let is_signed = chain::check_signatures(&chain).is_ok();
     _ = chain::check_contents(&chain, Role::Server, now);
     chain::check_contents(&chain, Role::Client, now).is_ok() && is_linked && is_signed

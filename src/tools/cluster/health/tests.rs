@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use super::super::settings::Settings;
 use super::super::status::{Migration, Named, Probed, Status};
 use super::*;
@@ -42,7 +44,7 @@ fn healthy_cluster_has_no_findings() {
 fn primary_that_has_missed_its_failover_needs_the_network_and_no_fix() {
     let mut topology = all_see("0-10000", "0-10000", "10001-16383");
     topology.nodes[1].me.config_epoch = 2;
-    assert!(matches!(examine(&topology)[0].remedy, Remedy::Fix(_)));
+    assert_matches!(examine(&topology)[0].remedy, Remedy::Fix(_));
     topology.nodes[0].others[0].primary = Some(topology.nodes[0].me.id);
     topology.nodes[2].others[0].connected = false;
     let found = examine(&topology);

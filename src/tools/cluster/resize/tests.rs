@@ -1,3 +1,4 @@
+use std::assert_matches;
 use std::collections::BTreeMap;
 
 use super::costs;
@@ -246,9 +247,9 @@ fn resize_is_done_when_all_nodes_agree_and_the_slots_have_moved() {
         with_last(three(), &[THREE, "autopilot_state=working"]),
         cluster(4, 8, &[THREE]),
     ] {
-        assert!(matches!(progress::of(&inspection, shape), Progress::Pending(_)), "{inspection:?}");
+        assert_matches!(progress::of(&inspection, shape), Progress::Pending(_), "{inspection:?}");
     }
-    assert!(matches!(progress::of(&cluster(3, 6, &[ONE]), shape), Progress::Superseded(_)));
+    assert_matches!(progress::of(&cluster(3, 6, &[ONE]), shape), Progress::Superseded(_));
 }
 
 #[test]

@@ -21,7 +21,7 @@ impl World {
                 .collect()
         };
         let views: Vec<BTreeMap<NodeId, _>> = self.running().into_iter().map(owners).collect();
-        views.windows(2).all(|pair| pair[0] == pair[1])
+        views.array_windows().all(|[one, next]| one == next)
     }
 
     /// Whether the cluster has converged: all nodes run, serve, agree on slot owners, and know each

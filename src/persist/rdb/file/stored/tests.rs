@@ -1,3 +1,4 @@
+use std::assert_matches;
 use std::sync::Arc;
 
 use super::*;
@@ -186,7 +187,7 @@ fn value_of_a_dictionary_that_is_newer_than_the_snapshot_is_sent_plain() {
     teach(&compressor);
     let entries = [compressed_string(&compressor, &text(1))];
     let received = receive(&send(&entries, dictionaries)[..], true).unwrap();
-    assert!(matches!(received[0].view().string(), Some(StrRef::Bytes(it)) if it == text(1)));
+    assert_matches!(received[0].view().string(), Some(StrRef::Bytes(it)) if it == text(1));
 }
 
 #[test]
