@@ -1,6 +1,6 @@
 //! Files written by releases 0.2.0 (a8db304c), 0.3.0 (921a138e), 0.4.0 (ab4ac62b), 0.5.0
-//! (7ef9b066) and 0.6.0 (0ce62304) load without loss. They are in `recorded/`, and a release's
-//! files have the data of the DEBUG DIGEST in its file `digest`.
+//! (7ef9b066), 0.6.0 (0ce62304) and 0.7.0 (958ba574) load without loss. They are in `recorded/`,
+//! and a release's files have the data of the DEBUG DIGEST in its file `digest`.
 //!
 //! The shard ran under the autopilot. Its AOFs have fingerprints, and the first also has checksum
 //! records.
@@ -35,7 +35,7 @@ const JSON_AND_BLOOM: &[(&str, &str)] = &[
     ("BF.EXISTS fixed two", "0"),
 ];
 
-const RELEASES: [Release; 5] = [
+const RELEASES: [Release; 6] = [
     Release {
         files: Recording("a8db304c"),
         port: 21541,
@@ -65,6 +65,12 @@ const RELEASES: [Release; 5] = [
         files: Recording("0ce62304"),
         port: 21941,
         shared_version: "3-17d4277a",
+        replies: JSON_AND_BLOOM,
+    },
+    Release {
+        files: Recording("958ba574"),
+        port: 22041,
+        shared_version: "3-3a3b1ae6",
         replies: JSON_AND_BLOOM,
     },
 ];
