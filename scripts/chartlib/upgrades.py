@@ -42,9 +42,9 @@ def render(values: Json, *flags: str, chart: str = CHART) -> Json:
 
 
 def check_profile() -> None:
-    """The value `profile` only selects the preset, whose ConfigMap a pod of 0.6.0 must understand."""
+    """The value `profile` only selects the preset."""
     preset = render({"preset": "cache"})
-    assert "profile cache-v2" in preset["ConfigMap/redpoll"]["data"]["redpoll.conf"].splitlines()
+    assert "profile cache" in preset["ConfigMap/redpoll"]["data"]["redpoll.conf"].splitlines()
     for profile in "cache", "cache-v2":
         expect(render({"profile": profile}), preset)
 
@@ -72,9 +72,9 @@ def check_changes(work: Path) -> None:
             run(*command, after)
 
     too_old = stateful_set(PLAIN)
-    too_old["metadata"]["labels"]["app.kubernetes.io/version"] = "0.5.0"
+    too_old["metadata"]["labels"]["app.kubernetes.io/version"] = "0.6.0"
     (chart / "StatefulSet.json").write_text(json.dumps(too_old))
-    expect_refusal("starts from release 0.6.0", *command, PLAIN)
+    expect_refusal("starts from release 0.7.0", *command, PLAIN)
 
 
 def check_reused_values(work: Path, variants: list[Json]) -> None:

@@ -13,7 +13,7 @@ use super::fleet::{DURABLE, Fleet};
 /// A writer's requests wait for a shard, because these tests are about keys, and not about errors.
 const COMMON: &str = "--maxmemory 100mb --gateway-outage-timeout 0 --min-replicas-ack-timeout 0";
 /// The upgrade does not change this profile's node timeout, which a busy machine would exceed.
-const CACHE_V2: &str = "--profile cache-v2 --cluster-node-timeout 10000";
+const CACHE: &str = "--profile cache --cluster-node-timeout 10000";
 
 /// A client that writes new keys, whose values are their numbers.
 struct Writer {
@@ -72,7 +72,6 @@ impl Deployment {
         fleet.nodes.iter_mut().for_each(|node| node.set_program(&previous));
         fleet.start(0..fleet.nodes.len());
         fleet.wait_for_shape(shards, replicas);
-        // A primary of 0.6.0 with these types refuses a replica that does not announce them.
         fleet.client().check("JSON.SET document $ [7] => +OK\nBF.ADD filter item => 1");
         Some(Deployment { fleet, shards, replicas, previous, writers: Vec::new() })
     }
@@ -140,7 +139,7 @@ fn restart(fleet: &mut Fleet, at: usize, program: &str, writers: &[Writer]) {
 #[test]
 #[ignore = "needs an earlier release"]
 fn cache_is_upgraded_and_rolled_back_with_all_its_databases() {
-    let directives = format!("{CACHE_V2} --databases 64 --value-compression yes");
+    let directives = format!("{CACHE} --databases 64 --value-compression yes");
     let Some(mut cache) = Deployment::start(3, 1, &directives) else { return };
     cache.upgrade(63);
     cache.assert_setting("cluster-databases", "64");
@@ -150,7 +149,7 @@ fn cache_is_upgraded_and_rolled_back_with_all_its_databases() {
 #[test]
 #[ignore = "needs an earlier release"]
 fn cache_on_one_shard_is_upgraded_and_rolled_back() {
-    let directives = format!("{CACHE_V2} --cluster-single-shard yes");
+    let directives = format!("{CACHE} --cluster-single-shard yes");
     let Some(mut cache) = Deployment::start(1, 2, &directives) else { return };
     cache.upgrade(15);
     cache.roll_back(15);

@@ -80,8 +80,8 @@
 {{- $running := include "redpoll.running" . | fromYaml }}
 {{- with ($running.metadata).annotations }}
   {{- $leaving := sub (get . "redpoll/nodes") $nodes }}
-  {{- if semverCompare "<0.6.0-0" (get $running.metadata.labels "app.kubernetes.io/version") }}
-    {{- fail "a rolling update starts from release 0.6.0: upgrade to its chart first" }}
+  {{- if semverCompare "<0.7.0-0" (get $running.metadata.labels "app.kubernetes.io/version") }}
+    {{- fail "a rolling update starts from release 0.7.0: upgrade to its chart first" }}
   {{- else if ne (get . "redpoll/preset") (include "redpoll.preset" $) }}
     {{- fail (printf "the preset cannot change: set preset=%s, or install another release" (get . "redpoll/preset")) }}
   {{- else if lt (int $.Values.spares) $leaving }}

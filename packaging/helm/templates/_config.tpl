@@ -14,8 +14,7 @@ autopilot-seeds {{ include "redpoll.nodesHost" . }}
 autopilot-shards {{ $cluster.shards }}
 autopilot-replicas {{ $cluster.replicasPerShard }}
 {{- if ne (include "redpoll.preset" .) "durable" }}
-{{- /* Release 0.6.0 has the profile cache only under this name. */}}
-profile cache-v2
+profile cache
 {{- end }}
 {{- range $name, $value := $cluster.config }}
 {{- range kindIs "slice" $value | ternary $value (list $value) }}
