@@ -77,7 +77,7 @@ impl<T: Transport> Router<T> {
     }
 
     /// The node that a target means now.
-    #[inline]
+    #[inline(always)]
     fn node_of(&self, target: Target) -> Option<&ViewNode> {
         let layout = &self.layout;
         match target {
@@ -104,17 +104,21 @@ impl<T: Transport> Router<T> {
     }
 
     /// The index of the link to a node, which is added if there is none.
-    #[inline]
+    #[inline(always)]
     pub(super) fn link_to(&mut self, node: NodeId, now: Millis) -> usize {
-        self.links.position(node).unwrap_or_else(|| {
-            let mut link = Link::new(node, now);
-            self.lost_trunks.get(&node).into_iter().for_each(|trunks| link.revoke(trunks));
-            // The link's first request may block.
-            if self.redirect_target.is_some() {
-                link.probe();
-            }
-            self.links.push(link)
-        })
+        self.links.position(node).unwrap_or_else(|| self.add_link(node, now))
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn add_link(&mut self, node: NodeId, now: Millis) -> usize {
+        let mut link = Link::new(node, now);
+        self.lost_trunks.get(&node).into_iter().for_each(|trunks| link.revoke(trunks));
+        // The link's first request may block.
+        if self.redirect_target.is_some() {
+            link.probe();
+        }
+        self.links.push(link)
     }
 
     #[inline]

@@ -279,6 +279,7 @@ impl<T: Transport> Router<T> {
     }
 
     /// The bytes of replies and pushes that cannot be sent to the client yet.
+    #[inline]
     pub fn held_bytes(&self) -> usize {
         let behind = self.stream.as_ref().map_or(0, |stream| stream.behind.len());
         let kept = self.deferred.as_ref().map_or(0, Vec::len) + self.listed_bytes().unwrap_or(0);

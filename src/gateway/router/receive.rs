@@ -70,7 +70,8 @@ impl<T: Transport> Router<T> {
             link.remote.has_written = true;
             self.modes.wait_limit.note_write();
         }
-        if reply.starts_with(b"-NOACK") {
+        let is_error = reply.first() == Some(&b'-');
+        if is_error && reply.starts_with(b"-NOACK") {
             link.remote.acks = Some(0);
         }
         if part.traits.uses_data {
@@ -79,11 +80,11 @@ impl<T: Transport> Router<T> {
                 self.failing_since.remove(&link.node);
             }
         }
-        if reply.starts_with(b"-NOREPLICAS ") {
+        if is_error && reply.starts_with(b"-NOREPLICAS ") {
             return self.relay_lack_of_replicas(index, reply);
         }
         self.burst_has_effect |= part.traits.class.has_effect();
-        match self.round.effect.filter(|_| reply.first() != Some(&b'-')) {
+        match self.round.effect.filter(|_| !is_error) {
             Some(Effect::Watch) => {
                 link.watches = true;
                 self.modes.add_watch(part.target, link.node);

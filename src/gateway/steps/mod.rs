@@ -110,6 +110,8 @@ impl Steps {
 
     /// The memory of the names that a KEYS or a script's SCAN has found so far. `None` unless the
     /// latest step asks for a page of them.
+    #[cold]
+    #[inline(never)]
     pub fn listed_bytes(&self) -> Option<usize> {
         let listing = match self {
             Steps::Keys(keys) => Some(keys.listing()),

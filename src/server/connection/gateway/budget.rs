@@ -149,12 +149,16 @@ impl Gateway {
     /// the previous one, whose grant would otherwise be used again and again.
     #[inline]
     fn next_measured(&self) -> Option<usize> {
-        self.router.measured().filter(|_| {
-            self.awaits_grant
-                || self.router.listed_bytes().is_some_and(|bytes| bytes > 0)
-                || self.home.prefers_replies()
-                || self.home.budget.as_ref().is_none_or(|budget| budget.reply_bytes() == 0)
-        })
+        let size = self.router.measured()?;
+        self.may_ask_for_measured().then_some(size)
+    }
+
+    #[cold]
+    fn may_ask_for_measured(&self) -> bool {
+        self.awaits_grant
+            || self.router.listed_bytes().is_some_and(|bytes| bytes > 0)
+            || self.home.prefers_replies()
+            || self.home.budget.as_ref().is_none_or(|budget| budget.reply_bytes() == 0)
     }
 
     /// Asks for the memory of a measured read, and repeats the read once that is granted.
