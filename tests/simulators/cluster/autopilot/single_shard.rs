@@ -245,6 +245,26 @@ fn replaced_primary_has_no_lease_while_its_successor_has_one() {
     });
 }
 
+/// A member may then grant a lease just before a candidate asks for its vote.
+#[test]
+fn member_that_has_just_granted_a_lease_elects_no_successor() {
+    seeds::run_up_to(SEEDS, "", |seed| {
+        let mut rng = Rng::from_seed(seed ^ 0xb1d5);
+        let (mut fleet, primary, replicas) = with_checked_leases(seed, &mut rng);
+        let member = pick(&mut rng, &replicas);
+        isolate(&mut fleet, &[primary]);
+        fleet.run(Millis(1800) + up_to(&mut rng, Millis(1200)));
+        fleet.world.network.heal_partition();
+        for other in replicas.into_iter().filter(|it| *it != member) {
+            fleet.world.network.cut_pair(primary, other);
+        }
+        fleet.run(up_to(&mut rng, Millis(600)));
+        isolate(&mut fleet, &[primary]);
+        within(&mut fleet, 12_000, "a successor", |it| serving(it).iter().any(|at| *at != primary));
+        fleet.run(Millis(2000));
+    });
+}
+
 /// The old primary may reach the other members long before its successor.
 #[test]
 fn returning_primary_starts_no_election_while_its_successor_leads() {
@@ -352,24 +372,29 @@ fn absent_member_that_returns_within_two_node_timeouts_saves_the_keys() {
     assert!(fleet.present().into_iter().all(|node| has_keys(&fleet, node)));
 }
 
+/// With a slow disk, the candidate polls the others before their primary has brought it back.
 #[test]
 fn restart_that_has_begun_ends_if_the_other_nodes_take_writes_again() {
-    let (mut fleet, primary, replicas) = formed(2);
-    isolate(&mut fleet, &[primary]);
-    replicas.iter().for_each(|node| restart(&mut fleet, *node));
-    within(&mut fleet, 18_000, "the first vote", |it| taken(it, "DiscardData") == 1);
-    let has_voted =
-        |it: &&usize| fleet.world.stored(**it).member.final_hard_state().generation() > 0;
-    let candidate = *replicas.iter().find(has_voted).expect("a candidate");
-    fleet.world.pause(candidate, Millis(4000));
-    fleet.world.network.heal_partition();
-    within(&mut fleet, 4000, "a replica with the keys", |it| {
-        replicas.iter().any(|node| *node != candidate && has_keys(it, *node))
-    });
-    fleet.run(Millis(4000));
-    assert!(fleet.settle());
-    assert_eq!(taken(&fleet, "DiscardData"), 1);
-    assert!(fleet.present().into_iter().all(|node| has_keys(&fleet, node)));
+    for fsync in [1, 300, 1500].map(Millis) {
+        let (mut fleet, primary, replicas) = formed(2);
+        isolate(&mut fleet, &[primary]);
+        replicas.iter().for_each(|node| restart(&mut fleet, *node));
+        within(&mut fleet, 18_000, "the first vote", |it| taken(it, "DiscardData") == 1);
+        let has_voted =
+            |it: &&usize| fleet.world.stored(**it).member.final_hard_state().generation() > 0;
+        let candidate = *replicas.iter().find(has_voted).expect("a candidate");
+        fleet.world.pause(candidate, Millis(4000));
+        fleet.world.network.heal_partition();
+        within(&mut fleet, 4000, "a replica with the keys", |it| {
+            replicas.iter().any(|node| *node != candidate && has_keys(it, *node))
+        });
+        fleet.run(Millis(500));
+        fleet.world.plane.timing = Timing { fsync, role_change: fsync, ..Timing::QUICK };
+        fleet.run(Millis(10_000));
+        assert!(fleet.settle());
+        assert_eq!(taken(&fleet, "DiscardData"), 1);
+        assert!(fleet.present().into_iter().all(|node| has_keys(&fleet, node)));
+    }
 }
 
 #[test]
