@@ -142,7 +142,7 @@ fn extensions_of_later_versions_round_trip() {
     });
     let bytes = frame.encode();
     let of_peers = 16 + 16 + 56 + 48 + 24 + 48 + 16 + 16 + 264 + 48;
-    assert_eq!(bytes.len(), HEADER_LEN + of_peers + 8 + 48 + 144);
+    assert_eq!(bytes.len(), HEADER_LEN + of_peers + 16 + 8 + 48 + 144);
     assert_eq!(Frame::decode(&bytes), Ok(frame.clone()));
 
     // A record of an unknown type is skipped.

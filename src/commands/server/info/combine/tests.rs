@@ -19,7 +19,9 @@ fn reply_of_a_single_primary_keeps_every_line() {
     local.run(&["INCR", "a"]);
     let reply = local.run(&["INFO", "everything"]);
     let own = String::from_utf8_lossy(reply.text().unwrap()).into_owned();
-    let all = String::from_utf8(combine(std::slice::from_ref(&own), 1, &[], &own)).unwrap();
+    let figures = "active_clients=1,application_clients=1,plain_clients=1";
+    let answer = format!("{own}# {}\r\nnode:{figures}\r\n", nodes::TITLE);
+    let all = String::from_utf8(combine(&[answer], 1, &[], &own)).unwrap();
     let [own, all] = [&own, &all].map(|text| text.lines().collect::<BTreeSet<_>>());
     let different: Vec<_> = own.symmetric_difference(&all).copied().collect();
     assert_eq!(different, ["gateway_shards:1", "gateway_shards_answered:1"]);
@@ -64,7 +66,7 @@ fn hit_ratio_is_weighted_by_the_reads_of_the_shards_that_know_it() {
         "keyspace_hits:30 hit_ratio:1.0000",
         "keyspace_misses:10 hit_ratio:0.0000",
     ];
-    assert!(combined("Stats", &primaries, 3, "").starts_with("hit_ratio:0.7500 "));
+    assert!(combined("Stats", &primaries, 3, "").contains(" hit_ratio:0.7500 "));
 }
 
 #[test]
@@ -97,7 +99,8 @@ fn incomplete_counters_are_left_out() {
     let lines = "keyspace_hits:1 pubsubshard_channels:1";
     assert_eq!(
         combined("Stats", &[lines, lines], 3, lines),
-        "pubsubshard_channels:2 gateway_shards:3 gateway_shards_answered:2"
+        "instantaneous_ops_per_sec:0 pubsubshard_channels:2 gateway_shards:3 \
+         gateway_shards_answered:2"
     );
     assert!(!combined("Stats", &[], 1, lines).contains("keyspace_hits"));
     assert_eq!(combined("CPU", &["used_cpu_sys:1.0"], 2, ""), "");
