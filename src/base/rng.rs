@@ -54,8 +54,8 @@ impl Rng {
 }
 
 /// Seeds for a randomized test that does not use proptest. As for property tests,
-/// `PROPTEST_RNG_SEED` selects other seeds, and `PROPTEST_CASES` scales `count` relative to the
-/// default of 256.
+/// `PROPTEST_RNG_SEED` selects other seeds, and `PROPTEST_CASES` scales `count` relative to
+/// proptest's own default of 256.
 #[cfg(test)]
 pub fn seeds(count: u64) -> std::ops::Range<u64> {
     let number = |name: &str| std::env::var(name).ok()?.parse::<u64>().ok();

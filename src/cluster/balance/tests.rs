@@ -1,3 +1,5 @@
+use std::collections::BTreeMap;
+
 use proptest::prelude::*;
 
 use super::*;
@@ -25,13 +27,13 @@ fn owned(lengths: &[usize]) -> Vec<Owned> {
 
 /// What each node has when the moves are done.
 fn after(slots: &[Owned], moves: &[Move], count: usize) -> Vec<u64> {
+    let targets: BTreeMap<_, _> = moves.iter().map(|one| (one.slot, one.to)).collect();
+    assert_eq!(targets.len(), moves.len(), "a slot moves twice");
+    let nodes: Vec<_> = (0..count).map(|index| node(index as u8)).collect();
     let mut has = vec![0; count];
     for owned in slots {
-        let mut moved = moves.iter().filter(|one| one.slot == owned.slot);
-        let owner = moved.next().map_or(owned.owner, |one| one.to);
-        assert!(moved.next().is_none(), "slot {} moves twice", owned.slot);
-        let index = (0..count).find(|index| node(*index as u8) == owner).expect("a node");
-        has[index] += owned.size;
+        let owner = targets.get(&owned.slot).unwrap_or(&owned.owner);
+        has[nodes.iter().position(|it| it == owner).expect("a node")] += owned.size;
     }
     has
 }

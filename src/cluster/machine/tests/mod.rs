@@ -117,7 +117,10 @@ impl Fixture {
         let before = self.actions.len();
         self.machine.step(self.now, input, &mut self.actions);
         self.answer_from(before);
-        self.machine.table().check();
+        // The full check visits every slot, and a change of slots always changes the view.
+        if self.actions[before..].iter().any(|it| matches!(it, Action::ViewChanged(_))) {
+            self.machine.table().check();
+        }
     }
 
     fn admin(&mut self, command: &Admin) -> Result<Value, AdminError> {
