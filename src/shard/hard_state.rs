@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use super::term::{format_optional, parse_optional};
 use super::{Exit, FormerGroup, Group, GroupState, MembershipEntry, ParseError, Term};
-use crate::base::ReplId;
+use crate::base::{NodeId, ReplId};
 
 /// A member's hard state. Its text form is one token of `nodes.conf`: `<term>;bound` or
 /// `<term>;free`, followed by the [`Mark`] if there is one. In a group it is
@@ -31,6 +31,12 @@ impl HardState {
     #[must_use]
     pub fn generation(&self) -> u64 {
         self.voted_term.map_or(0, |term| term.generation)
+    }
+
+    /// Whether this node has voted for no other node since it last voted for `leader`.
+    #[must_use]
+    pub fn is_latest_vote_for(&self, leader: NodeId) -> bool {
+        self.voted_term.is_none_or(|term| term.leader == leader)
     }
 
     /// Takes the node out of its group, so that it no longer needs a quorum to lead. The voted term

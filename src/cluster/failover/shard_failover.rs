@@ -82,7 +82,7 @@ pub(super) fn applies(cx: &Context) -> bool {
 /// Whether this member has yet to reach the only primary, while another member reports that it
 /// does. Links return one by one after a partition, so that primary probably leads a quorum.
 pub(super) fn has_unreached_leader(cx: &Context, primary: NodeId) -> bool {
-    let has_followed = cx.shard_hard_state().voted_term.is_none_or(|term| term.leader == primary);
+    let has_followed = cx.shard_hard_state().is_latest_vote_for(primary);
     let reaches_it =
         |it: &Node| !it.is_me() && cx.is_shard_member(it.id) && failure::is_healthy(cx, it);
     lease_grant::is_granted_by_members(cx)

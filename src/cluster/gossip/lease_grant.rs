@@ -40,8 +40,12 @@ pub(super) fn grants_lease_to(cx: &Context, node: &Node) -> bool {
     if node.has(NodeFlags::FAIL) {
         return false;
     }
-    // A winner of the shard votes has waited for the previous lease already, or was forced.
-    let is_free = is_granted_by_members(cx) || !is_leased_to_other(cx, node, node.id);
+    let is_free = match is_granted_by_members(cx) {
+        // A vote stays valid, so its candidate may win at any time. A winner has waited for the
+        // previous lease already, or was forced.
+        true => cx.shard_hard_state().is_latest_vote_for(node.id),
+        false => !is_leased_to_other(cx, node, node.id),
+    };
     let is_eligible = node.is_voter() && is_free;
     !node.gossip.claims_slots || (is_eligible && !cx.is_unconfirmed())
 }

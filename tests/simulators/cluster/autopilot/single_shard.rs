@@ -245,10 +245,10 @@ fn replaced_primary_has_no_lease_while_its_successor_has_one() {
     });
 }
 
-/// A member may then grant a lease just before a candidate asks for its vote.
+/// A link returns for a moment, so a member hears from the primary just before or after its vote.
 #[test]
-fn member_that_has_just_granted_a_lease_elects_no_successor() {
-    seeds::run_up_to(SEEDS, "", |seed| {
+fn member_does_not_both_grant_a_lease_and_elect_a_successor() {
+    seeds::run_up_to(SEEDS, "8\n41\n85\n136", |seed| {
         let mut rng = Rng::from_seed(seed ^ 0xb1d5);
         let (mut fleet, primary, replicas) = with_checked_leases(seed, &mut rng);
         let member = pick(&mut rng, &replicas);
@@ -262,6 +262,29 @@ fn member_that_has_just_granted_a_lease_elects_no_successor() {
         isolate(&mut fleet, &[primary]);
         within(&mut fleet, 12_000, "a successor", |it| serving(it).iter().any(|at| *at != primary));
         fleet.run(Millis(2000));
+    });
+}
+
+#[test]
+fn returning_primary_of_one_of_two_shards_starts_no_election() {
+    seeds::run_up_to(SEEDS, "", |seed| {
+        let mut rng = Rng::from_seed(seed ^ 0x2ea1);
+
+        let mut fleet = Fleet::new(seed, script::DURABLE, Shape { shards: 2, replicas: 2 });
+        fleet.add_missing();
+        script::fill(&mut fleet);
+        let owners = fleet.owners();
+        let primary = pick(&mut rng, &owners);
+        isolate(&mut fleet, &[primary]);
+        let is_new = |at: &usize| !owners.contains(at);
+        within(&mut fleet, 20_000, "a successor", |it| serving(it).iter().any(is_new));
+        fleet.run(Millis(1000) + up_to(&mut rng, Millis(5000)));
+        let successor = serving(&fleet).into_iter().find(is_new).expect("a successor");
+        let term = fleet.world.stored(successor).member.leader_term();
+        assert!(fleet.settle());
+        if fleet.world.stored(successor).member.leader_term() != term {
+            fleet.fail("the returning primary has interrupted its successor");
+        }
     });
 }
 
@@ -375,7 +398,7 @@ fn absent_member_that_returns_within_two_node_timeouts_saves_the_keys() {
 /// With a slow disk, the candidate polls the others before their primary has brought it back.
 #[test]
 fn restart_that_has_begun_ends_if_the_other_nodes_take_writes_again() {
-    for fsync in [1, 300, 1500].map(Millis) {
+    for fsync in [1, 1500, 6000].map(Millis) {
         let (mut fleet, primary, replicas) = formed(2);
         isolate(&mut fleet, &[primary]);
         replicas.iter().for_each(|node| restart(&mut fleet, *node));
@@ -390,7 +413,7 @@ fn restart_that_has_begun_ends_if_the_other_nodes_take_writes_again() {
         });
         fleet.run(Millis(500));
         fleet.world.plane.timing = Timing { fsync, role_change: fsync, ..Timing::QUICK };
-        fleet.run(Millis(10_000));
+        fleet.run(Millis(20_000));
         assert!(fleet.settle());
         assert_eq!(taken(&fleet, "DiscardData"), 1);
         assert!(fleet.present().into_iter().all(|node| has_keys(&fleet, node)));
