@@ -68,3 +68,13 @@ fn gateway_of_a_replica_sends_each_invalidation_once() {
     target.check(r#"=> ["k"]]"#);
     reader.check("CLIENT TRACKING off => +OK\nCLIENT GETREDIR => -1\nCLIENT TRACKING on => +OK");
 }
+
+#[test]
+fn silence_of_a_primary_invalidates_the_cache_of_an_idle_client() {
+    let directives = ["--gateway-outage-timeout", "500", "--cluster-node-timeout", "3600000"];
+    let nodes = gateway::primaries(&directives).nodes;
+    let mut reader = client(&nodes[0]);
+    reader.check("HELLO 3 => proto\nCLIENT TRACKING ON => +OK\nGET a => (null)");
+    nodes[2].pause();
+    reader.check(r#"=> ["invalidate", (null)]"#);
+}

@@ -49,7 +49,10 @@ impl<T: Transport> Router<T> {
         let event = if self.streaming_link() == Some(at) { Event::Closed } else { Event::Silent };
         let parts = &self.links[at].parts().collect::<Vec<_>>();
         let incident = Incident { event, parts, node: Some(node), refusal };
-        let waiting = self.behind_stream(|router| router.settle(cx, &incident));
+        let waiting = self.behind_stream(|router| {
+            router.invalidate_for_silence(at);
+            router.settle(cx, &incident)
+        });
         let link = &mut self.links[at];
         link.give_up(|it| (!waiting.contains(&it)).then_some(self.round.parts[it].traits.class));
         // The next request undoes a WATCH that runs late.

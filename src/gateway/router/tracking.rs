@@ -195,6 +195,15 @@ impl<T: Transport> Router<T> {
         }
     }
 
+    /// Makes the client drop its cache, because the node of a link has fallen silent. That node may
+    /// still take the writes of other gateways.
+    pub(super) fn invalidate_for_silence(&mut self, at: usize) {
+        self.report_to_target(at);
+        if self.links[at].remote.tracks && !matches!(self.modes.recipient(), Recipient::Other(_)) {
+            self.invalidate_around_round();
+        }
+    }
+
     /// Makes a client that may have missed invalidations drop its cache. A RESP2 client does so
     /// only if its connection closes. Another gateway client learns of [its
     /// gaps](super::redirects) by itself.
