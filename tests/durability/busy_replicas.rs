@@ -30,3 +30,21 @@ fn write_waits_for_busy_replicas_but_not_for_stopped_ones() {
     nodes[1..].iter().for_each(|replica| replica.pause());
     client.check("SET page new => -NOACK");
 }
+
+#[test]
+#[ignore = "slow"]
+fn write_waits_while_the_replicas_receive_a_large_transaction() {
+    let nodes = shards::start(1, &["--cluster-single-shard", "yes"]).nodes;
+    let mut client = nodes[0].client();
+    assert!(client.call(&["CONFIG", "SET", "min-replicas-ack-timeout", ""]).is_ok());
+    let script = "for i = 1, ARGV[1] do redis.call('INCR', KEYS[1]) end return 1";
+    let mut count = 20_000;
+    loop {
+        let began = Instant::now();
+        client.check(&format!("EVAL \"{script}\" 1 counter {count} => (integer) 1"));
+        if began.elapsed() > 2 * LONG {
+            break;
+        }
+        count *= 2;
+    }
+}

@@ -19,7 +19,6 @@ use std::collections::{BTreeMap, VecDeque};
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -428,7 +427,7 @@ impl Bus {
     fn exchange_busy_state(&mut self, now: Millis) {
         let Some(server) = &self.server else { return };
         server.durability.set_busy_replicas(self.machine.busy_replicas());
-        let since = server.replication.applying_since.load(Ordering::Relaxed);
+        let applying = server.replication.applying.duration(now);
         let is_loading =
             server.conditions.load().intersects(Condition::LOADING | Condition::ASYNC_LOADING);
         let role = server.replication.lock();
@@ -436,8 +435,8 @@ impl Bus {
         drop(role);
         if is_syncing {
             self.step(Input::Syncing);
-        } else if since != 0 {
-            self.step(Input::Applying(now.since(Millis(since))));
+        } else if let Some(duration) = applying {
+            self.step(Input::Applying(duration));
         }
     }
 

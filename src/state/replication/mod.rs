@@ -4,6 +4,7 @@
 //! while no command runs. Replica senders add and remove their replicas, and any thread may read
 //! the role. Never acquire the keyspace lock while holding the role's mutex.
 
+pub mod applying;
 mod barrier;
 pub mod durability;
 pub mod leases;
@@ -38,8 +39,7 @@ pub struct Replication {
     pub writers: WriterQueue,
     /// The number of the primary's commands that were applied in parallel.
     pub applied_in_parallel: AtomicU64,
-    /// The monotonic time since which the link applies a part of the stream, or 0 if it does not.
-    pub applying_since: AtomicU64,
+    pub applying: applying::Applying,
     pub promotions: Promotions,
     pub reads: ReplicaReads,
     pub origin: StreamOrigin,
@@ -54,7 +54,7 @@ impl Replication {
             role: Mutex::new(Role::new(name)),
             writers: WriterQueue::default(),
             applied_in_parallel: AtomicU64::new(0),
-            applying_since: AtomicU64::new(0),
+            applying: applying::Applying::default(),
             promotions: Promotions::default(),
             reads: ReplicaReads::default(),
             origin: StreamOrigin::default(),

@@ -117,6 +117,7 @@ impl PrimaryLink {
             is_drained: false,
         };
         let _streaming = self.drain.enter();
+        self.server.replication.applying.end();
         let mut batches = Batches::new(&self.server).await;
         let mut acknowledge_at = 0;
         let mut budget = StreamBudget::open();
@@ -125,8 +126,9 @@ impl PrimaryLink {
                 state.catch_up.is_behind(self.worker.settings().replica_parallel_apply_lag);
             let bytes_max =
                 budget.check(&self.server, is_parallel).map_err(LinkError::StreamTooLarge)?;
+            let before = self.server.log.end();
             let progress = self.run(&mut state, wire, bytes_max);
-            self.server.replication.applying_since.store(0, Ordering::Relaxed);
+            self.report_applying(&state, wire, before, progress);
             let acknowledge = state.session.client.acknowledge.take();
             if let Some(offset) = acknowledge.filter(|_| !is_legacy) {
                 self.server.replication.reads.note();
@@ -246,7 +248,7 @@ impl PrimaryLink {
         let _replacing = self.server.replacing.lock();
         self.worker.clock.resync();
         let now = self.worker.clock.monotonic_now();
-        self.server.replication.applying_since.store(now.0, Ordering::Relaxed);
+        self.server.replication.applying.begin(now);
         if state.catch_up.is_behind(self.worker.settings().replica_parallel_apply_lag) {
             let Wire { stream, buffer, .. } = &mut *wire;
             let mut count = 0;
@@ -265,6 +267,19 @@ impl PrimaryLink {
         let progress = state.session.run(&mut self.worker);
         state.session.out().clear();
         progress
+    }
+
+    /// Tells the control loop whether the link is still busy with the command or transaction that
+    /// begins at the offset `before`. A large one takes many runs, which apply nothing.
+    fn report_applying(&self, state: &StreamState, wire: &Wire, before: u64, progress: Progress) {
+        let applying = &self.server.replication.applying;
+        let has_rest =
+            self.server.log.end() == before && self.received(state, wire.buffer.len()) > before;
+        match progress {
+            Progress::NeedsInput if has_rest => applying.await_rest(state.last_received),
+            Progress::Yielded if has_rest => applying.await_rest(monotonic_millis()),
+            _ => applying.end(),
+        }
     }
 
     /// Records that `count` bytes have arrived. `buffered` is the number of received bytes not yet
