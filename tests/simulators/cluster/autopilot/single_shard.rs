@@ -184,7 +184,7 @@ impl Run {
 /// Run with `--nocapture` to see the coverage.
 #[test]
 fn cache_on_one_shard_recovers_and_no_overwritten_value_returns() {
-    let runs = seeds::run_up_to(SEEDS, "", |seed| {
+    let runs = seeds::run_up_to(SEEDS, "257", |seed| {
         let mut run = Run::new(seed);
         run.live();
         (run.fleet.world.aim.coverage, run.fleet.world.plane.clients.history.checked)
@@ -281,8 +281,17 @@ fn returning_primary_of_one_of_two_shards_starts_no_election() {
         fleet.run(Millis(1000) + up_to(&mut rng, Millis(5000)));
         let successor = serving(&fleet).into_iter().find(is_new).expect("a successor");
         let term = fleet.world.stored(successor).member.leader_term();
+        fleet.world.network.heal_partition();
+        for other in fleet.present().into_iter().filter(|it| *it != primary) {
+            if rng.chance(0.4) {
+                fleet.world.network.cut_pair(primary, other);
+            }
+        }
+        fleet.run(up_to(&mut rng, Millis(8000)));
         assert!(fleet.settle());
-        if fleet.world.stored(successor).member.leader_term() != term {
+        // The autopilot may move the primary to another zone.
+        let is_planned = taken(&fleet, "Failover") > 0;
+        if fleet.world.stored(successor).member.leader_term() != term && !is_planned {
             fleet.fail("the returning primary has interrupted its successor");
         }
     });

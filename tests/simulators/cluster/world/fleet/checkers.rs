@@ -190,7 +190,8 @@ impl Fleet {
                 && (members.len() <= self.smallest_shard || !lists.can_commit_without(&[id].into()))
         };
         let needs = |it| latest_lists(&[self.world.stored(it)]).is_some_and(needs);
-        self.owners().into_iter().any(|it| self.world.is_latest_leader(it) && needs(it))
+        let leads = |it| self.world.is_latest_leader(it) && !self.leads_ended_log(it);
+        self.owners().into_iter().any(|it| leads(it) && needs(it))
     }
 
     /// Whether a node runs, and replicates from the latest leader of its shard.

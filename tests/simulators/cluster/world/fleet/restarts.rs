@@ -62,6 +62,11 @@ impl Fleet {
         }
     }
 
+    /// Whether a node still leads a log that an empty restart has ended.
+    pub(super) fn leads_ended_log(&self, node: usize) -> bool {
+        self.restarts.iter().any(|restart| self.is_old_leader(node, &restart.ends))
+    }
+
     fn is_old_leader(&self, node: usize, ends: &BTreeMap<Option<u64>, u64>) -> bool {
         let store = self.world.stored(node);
         store.member.leader_term().is_some() && ends.contains_key(&store.data.lineage())
