@@ -227,9 +227,10 @@ livenessProbe:
 minReadySeconds: 10
 # -- How long a stopping pod still accepts clients, while it is taken out of the Service.
 preStopSeconds: 5
-# -- By default a minute, plus 20 seconds for each GB of maxmemory, so that a replica can sync. A
-# value must cover preStopSeconds, twice shutdown-timeout, and ten more seconds. The chart derives
-# shutdown-timeout from it, which is how long a stopping pod waits while its shard needs it.
+# -- By default a minute, plus 20 seconds for each GB of maxmemory, so that a replica can sync. It
+# must cover preStopSeconds, twice shutdown-timeout, and ten more seconds, which the default always
+# does. Unless config has shutdown-timeout, the chart derives that from this value. It is how long a
+# stopping pod waits while its shard needs it.
 terminationGracePeriodSeconds: ""
 
 # -- These two meet the restricted Pod Security Standard. 999 is the image's user.

@@ -215,6 +215,18 @@ def check_pod_without_certificates(engine: Engine) -> None:
     wait_for_start(node, Login("secret"))
 
 
+def check_grace_period() -> None:
+    """The default covers a full sync, and a shutdown-timeout that the user has set."""
+    cases: list[tuple[Json, int]] = [
+        ({"config": {"maxmemory": "12000000000"}, "resources": {"limits": {"memory": "16Gi"}}}, 300),
+        ({"config": {"shutdown-timeout": 200}}, 415),
+        ({"terminationGracePeriodSeconds": 0}, 0),
+    ]
+    for values, seconds in cases:
+        pod = render(values)["StatefulSet/redpoll"]["spec"]["template"]["spec"]
+        assert pod["terminationGracePeriodSeconds"] == seconds, values
+
+
 def main() -> None:
     engine = Engine(Path(sys.argv[1]), Path(sys.argv[2]))
     version = tomllib.loads(Path("Cargo.toml").read_text())["package"]["version"]
@@ -222,6 +234,7 @@ def main() -> None:
     for values, reason in REFUSALS.items():
         expect_refusal(reason, "helm", "template", CHART, "--set", values)
     check_profile()
+    check_grace_period()
     check_changes(engine.work)
     check_reused_values(engine.work, [{}, {"preset": "cache"}, OPTIONS, SWITCHES, ADDITIONS])
     check_objects()

@@ -77,7 +77,9 @@ and `maxmemory` in bytes.
   {{- $_ := set $cluster.config "repl-backlog-size" (include "redpoll.backlogSize" $sizes) }}
 {{- end }}
 {{- /* A full sync copies about 100 MB a second, and shutdown-timeout gets half of the period. */}}
-{{- $grace := toString .Values.terminationGracePeriodSeconds | default (add 60 (div $cluster.maxmemory 50000000)) | int }}
+{{- $forSync := add 60 (div $cluster.maxmemory 50000000) }}
+{{- $forTimeout := get $cluster.config "shutdown-timeout" | int | mul 2 | add .Values.preStopSeconds 10 }}
+{{- $grace := toString .Values.terminationGracePeriodSeconds | default (max $forSync $forTimeout) | int }}
 {{- $_ := set $cluster "graceSeconds" $grace }}
 {{- if not (hasKey $cluster.config "shutdown-timeout") }}
   {{- /* A shutdown waits twice, for a failover and for lagging replicas, and needs ten more seconds. */}}
