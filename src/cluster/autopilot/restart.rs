@@ -75,7 +75,8 @@ impl<'a> LostQuorum<'a> {
     }
 
     /// The latest generation in which a node has voted. That node follows no earlier leader, so a
-    /// restart that has begun must be finished, unless the other nodes can commit without it.
+    /// restart that has begun must be finished, unless [the others can replace
+    /// it](Self::lacks_one).
     fn generation(&self) -> u64 {
         self.voters.iter().map(Voter::generation).max().unwrap_or(0)
     }
@@ -84,11 +85,19 @@ impl<'a> LostQuorum<'a> {
     fn has_leader(&self) -> bool {
         let is_current =
             |it: &Voter<'_>| it.state.group.is_none() || it.generation() == self.generation();
-        let can_commit = |leader: &Voter<'_>| {
-            let may_follow = |it: &&Voter<'_>| it.generation() <= leader.generation();
-            self.voters.iter().filter(may_follow).count() > leader.state.needed
+        let can_replace = |leader: &Voter<'_>| {
+            let ahead = self.voters.iter().filter(|it| it.generation() > leader.generation());
+            self.lacks_one(leader.state, ahead.count())
         };
-        self.voters.iter().any(|it| it.state.is_elected && (is_current(it) || can_commit(it)))
+        self.voters.iter().any(|it| it.state.is_elected && (is_current(it) || can_replace(it)))
+    }
+
+    /// Whether the members can start a generation without the `lacking` nodes, which have voted for
+    /// a restart. That takes the vote of each other member, so a second loss may block it for good.
+    fn lacks_one(&self, Membership { listed, needed, .. }: &Membership, lacking: usize) -> bool {
+        lacking <= 1
+            && listed.len() > needed + 1
+            && !listed.iter().any(|id| self.absent.contains_key(id))
     }
 
     fn intact(&self) -> impl Iterator<Item = &Voter<'a>> {
@@ -98,10 +107,15 @@ impl<'a> LostQuorum<'a> {
     /// Whether the intact nodes are an election quorum, by the latest member list among them.
     fn can_elect(&self) -> bool {
         let latest = self.intact().map(|voter| voter.state).max_by_key(|it| it.log_term);
-        latest.is_some_and(|Membership { log_term, listed, needed, .. }| {
+        latest.is_some_and(|state @ Membership { log_term, listed, needed, .. }| {
             let votes = self.intact().filter(|voter| listed.contains(&voter.node.me.id)).count();
             let quorum = ShardQuorum { members: listed.len(), acks: *needed };
-            log_term.is_some_and(|term| term.generation >= self.generation() || votes > *needed)
+            let generation = log_term.map_or(0, |term| term.generation);
+            let is_emptied = |it: &&Voter<'_>| !it.state.is_intact && it.generation() > generation;
+            let emptied = self.voters.iter().filter(is_emptied).count();
+            let can_replace =
+                self.lacks_one(state, emptied.max(listed.len().saturating_sub(votes)));
+            log_term.is_some_and(|term| term.generation >= self.generation() || can_replace)
                 && (listed.is_empty() || votes >= quorum.to_elect())
         })
     }

@@ -205,14 +205,6 @@ pub fn clear_announced_failure(cx: &mut Context, id: NodeId) {
     }
 }
 
-/// Starts the failure detection of a node again, as if it had just been pinged.
-pub fn restart_detection(cx: &mut Context, id: NodeId) {
-    let now = cx.now;
-    let Some(node) = cx.table.gossip_mut(id, KEY) else { return };
-    node.flags -= NodeFlags::FAILING;
-    node.ping_sent = node.ping_sent.map(|_| now);
-}
-
 /// Whether a primary should be replaced. A primary that resumes after a pause stays marked FAIL
 /// for a while, but a majority may already have granted it a new lease.
 pub fn needs_failover(cx: &Context, primary: &Node) -> bool {

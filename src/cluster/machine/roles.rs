@@ -5,7 +5,6 @@ use tracing::info;
 use super::Machine;
 use crate::base::{ConfigEpoch, NodeId, ReplId, Slot};
 use crate::cluster::failover::{Candidacy, candidate, manual};
-use crate::cluster::gossip::failure;
 use crate::cluster::gossip::floors;
 use crate::cluster::io::{Action, OldData};
 use crate::cluster::ownership::by_epoch::open_slots;
@@ -26,11 +25,6 @@ impl Machine {
         self.cx.dataset.is_from_start = false;
         if self.cx.table.me().is_primary() {
             self.cx.dataset.forget_progress();
-            if self.cx.shard_hard_state().requires_quorum {
-                // A primary that was cut off has suspected every node. A campaign against its
-                // successor would raise the term, and so interrupt a working shard.
-                failure::restart_detection(&mut self.cx, primary);
-            }
         }
         // Keep the slot migration state if this node stays in the same shard.
         if !self.cx.table.shares_shard(me, primary) {

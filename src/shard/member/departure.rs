@@ -281,7 +281,8 @@ impl Member {
     /// it, so it can return only after a generation without it.
     ///
     /// The members that replicate in this term must be a write quorum. They are then part of every
-    /// election quorum, so no later generation has begun.
+    /// election quorum, so no later generation has begun. If a second member has voted, the
+    /// autopilot finishes the restart instead.
     pub(super) fn replace_if_spare(&mut self, id: NodeId) {
         let (State::Leader(leadership), Some(entry)) = (&self.state, &self.entry) else { return };
         let mut absent = entry.lists.members();
@@ -289,7 +290,7 @@ impl Member {
             let follows = self.links.has_caught_up(*it) && !leadership.voted_ahead.contains_key(it);
             *it != self.me && !follows
         });
-        if entry.lists.can_commit_without(&absent) {
+        if leadership.voted_ahead.len() == 1 && entry.lists.can_commit_without(&absent) {
             self.declare_lost(id);
         }
     }

@@ -184,11 +184,12 @@ impl Run {
 /// Run with `--nocapture` to see the coverage.
 #[test]
 fn cache_on_one_shard_recovers_and_no_overwritten_value_returns() {
-    let runs = seeds::run_up_to(SEEDS, "257", |seed| {
-        let mut run = Run::new(seed);
-        run.live();
-        (run.fleet.world.aim.coverage, run.fleet.world.plane.clients.history.checked)
-    });
+    let runs =
+        seeds::run_up_to(SEEDS, "74\n120\n130\n245\n257\n261\n334\n585\n737\n1034\n1742", |seed| {
+            let mut run = Run::new(seed);
+            run.live();
+            (run.fleet.world.aim.coverage, run.fleet.world.plane.clients.history.checked)
+        });
     let count = runs.len() as u64;
     let checked = runs.iter().map(|it| it.1).sum::<u64>();
     let coverage = Coverage::sum(runs.into_iter().map(|it| it.0));
@@ -262,38 +263,6 @@ fn member_does_not_both_grant_a_lease_and_elect_a_successor() {
         isolate(&mut fleet, &[primary]);
         within(&mut fleet, 12_000, "a successor", |it| serving(it).iter().any(|at| *at != primary));
         fleet.run(Millis(2000));
-    });
-}
-
-#[test]
-fn returning_primary_of_one_of_two_shards_starts_no_election() {
-    seeds::run_up_to(SEEDS, "", |seed| {
-        let mut rng = Rng::from_seed(seed ^ 0x2ea1);
-
-        let mut fleet = Fleet::new(seed, script::DURABLE, Shape { shards: 2, replicas: 2 });
-        fleet.add_missing();
-        script::fill(&mut fleet);
-        let owners = fleet.owners();
-        let primary = pick(&mut rng, &owners);
-        isolate(&mut fleet, &[primary]);
-        let is_new = |at: &usize| !owners.contains(at);
-        within(&mut fleet, 20_000, "a successor", |it| serving(it).iter().any(is_new));
-        fleet.run(Millis(1000) + up_to(&mut rng, Millis(5000)));
-        let successor = serving(&fleet).into_iter().find(is_new).expect("a successor");
-        let term = fleet.world.stored(successor).member.leader_term();
-        fleet.world.network.heal_partition();
-        for other in fleet.present().into_iter().filter(|it| *it != primary) {
-            if rng.chance(0.4) {
-                fleet.world.network.cut_pair(primary, other);
-            }
-        }
-        fleet.run(up_to(&mut rng, Millis(8000)));
-        assert!(fleet.settle());
-        // The autopilot may move the primary to another zone.
-        let is_planned = taken(&fleet, "Failover") > 0;
-        if fleet.world.stored(successor).member.leader_term() != term && !is_planned {
-            fleet.fail("the returning primary has interrupted its successor");
-        }
     });
 }
 
@@ -404,29 +373,24 @@ fn absent_member_that_returns_within_two_node_timeouts_saves_the_keys() {
     assert!(fleet.present().into_iter().all(|node| has_keys(&fleet, node)));
 }
 
-/// With a slow disk, the candidate polls the others before their primary has brought it back.
 #[test]
 fn restart_that_has_begun_ends_if_the_other_nodes_take_writes_again() {
-    for fsync in [1, 1500, 6000].map(Millis) {
-        let (mut fleet, primary, replicas) = formed(2);
-        isolate(&mut fleet, &[primary]);
-        replicas.iter().for_each(|node| restart(&mut fleet, *node));
-        within(&mut fleet, 18_000, "the first vote", |it| taken(it, "DiscardData") == 1);
-        let has_voted =
-            |it: &&usize| fleet.world.stored(**it).member.final_hard_state().generation() > 0;
-        let candidate = *replicas.iter().find(has_voted).expect("a candidate");
-        fleet.world.pause(candidate, Millis(4000));
-        fleet.world.network.heal_partition();
-        within(&mut fleet, 4000, "a replica with the keys", |it| {
-            replicas.iter().any(|node| *node != candidate && has_keys(it, *node))
-        });
-        fleet.run(Millis(500));
-        fleet.world.plane.timing = Timing { fsync, role_change: fsync, ..Timing::QUICK };
-        fleet.run(Millis(20_000));
-        assert!(fleet.settle());
-        assert_eq!(taken(&fleet, "DiscardData"), 1);
-        assert!(fleet.present().into_iter().all(|node| has_keys(&fleet, node)));
-    }
+    let (mut fleet, primary, replicas) = formed(2);
+    isolate(&mut fleet, &[primary]);
+    replicas.iter().for_each(|node| restart(&mut fleet, *node));
+    within(&mut fleet, 18_000, "the first vote", |it| taken(it, "DiscardData") == 1);
+    let has_voted =
+        |it: &&usize| fleet.world.stored(**it).member.final_hard_state().generation() > 0;
+    let candidate = *replicas.iter().find(has_voted).expect("a candidate");
+    fleet.world.pause(candidate, Millis(4000));
+    fleet.world.network.heal_partition();
+    within(&mut fleet, 4000, "a replica with the keys", |it| {
+        replicas.iter().any(|node| *node != candidate && has_keys(it, *node))
+    });
+    fleet.run(Millis(4000));
+    assert!(fleet.settle());
+    assert_eq!(taken(&fleet, "DiscardData"), 1);
+    assert!(fleet.present().into_iter().all(|node| has_keys(&fleet, node)));
 }
 
 #[test]

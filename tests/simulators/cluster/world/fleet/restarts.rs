@@ -36,7 +36,8 @@ impl Fleet {
         self.world.tally.losses_accepted += 1;
     }
 
-    /// Fails if a vote for an empty restart costs a working shard its leader or its write quorum.
+    /// Fails if a vote for an empty restart costs a working shard its leader or its write quorum,
+    /// although only one of its nodes lacks the keys.
     pub(super) fn check_discard(&self, node: usize, term: Term) {
         let world = &self.world;
         let is_linked = |it: &usize, leader: usize| {
@@ -56,7 +57,11 @@ impl Fleet {
             quorum.retain(|it| is_linked(it, leader));
             let needed = self.setup.acks as usize;
             let is_needed = node == leader || (quorum.contains(&node) && quorum.len() == needed);
-            if quorum.len() >= needed && is_needed {
+            let members = world.machine(leader).shard_report().map(|it| it.listed.clone());
+            let members = members.unwrap_or_default();
+            let lacks_one = quorum.len() + 2 >= members.len()
+                && members.iter().all(|id| world.find(*id).is_some_and(|it| world.is_awake(it)));
+            if quorum.len() >= needed && is_needed && lacks_one {
                 self.fail(&format!("node {node} discards the keys of a shard that takes writes"));
             }
         }
