@@ -110,11 +110,7 @@ impl<'a> LostQuorum<'a> {
         latest.is_some_and(|state @ Membership { log_term, listed, needed, .. }| {
             let votes = self.intact().filter(|voter| listed.contains(&voter.node.me.id)).count();
             let quorum = ShardQuorum { members: listed.len(), acks: *needed };
-            let generation = log_term.map_or(0, |term| term.generation);
-            let is_emptied = |it: &&Voter<'_>| !it.state.is_intact && it.generation() > generation;
-            let emptied = self.voters.iter().filter(is_emptied).count();
-            let can_replace =
-                self.lacks_one(state, emptied.max(listed.len().saturating_sub(votes)));
+            let can_replace = self.lacks_one(state, listed.len().saturating_sub(votes));
             log_term.is_some_and(|term| term.generation >= self.generation() || can_replace)
                 && (listed.is_empty() || votes >= quorum.to_elect())
         })

@@ -286,11 +286,12 @@ impl Member {
     pub(super) fn replace_if_spare(&mut self, id: NodeId) {
         let (State::Leader(leadership), Some(entry)) = (&self.state, &self.entry) else { return };
         let mut absent = entry.lists.members();
+        let ahead = absent.iter().filter(|it| leadership.voted_ahead.contains_key(it)).count();
         absent.retain(|it| {
             let follows = self.links.has_caught_up(*it) && !leadership.voted_ahead.contains_key(it);
             *it != self.me && !follows
         });
-        if leadership.voted_ahead.len() == 1 && entry.lists.can_commit_without(&absent) {
+        if ahead == 1 && entry.lists.can_commit_without(&absent) {
             self.declare_lost(id);
         }
     }
