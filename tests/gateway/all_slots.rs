@@ -56,7 +56,7 @@ fn counts_and_names_wait_for_an_open_slot_and_have_each_key_once() {
     send(&mut counter, "DBSIZE");
     send(&mut lister, "KEYS *");
     wait_for(&nodes[1], "gateway_waiting_clients", 2);
-    let script = "EVAL \"return #redis.call('KEYS', '{a}*')\" 1 {a}2";
+    let script = "EVAL return#redis.call('KEYS','{a}*') 1 {a}2";
     let refusal = other.run(script);
     assert!(refusal.to_string().contains("TRYAGAIN Script attempted to list"), "{refusal}");
     migrate("{a}2", source, target);
