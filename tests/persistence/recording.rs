@@ -51,7 +51,7 @@ impl Recording {
     /// space, and the second a base of commands. The third node has a snapshot.
     pub fn shard(&self, first: u16, more: &str) -> [TestServer; 3] {
         let common = "--cluster-enabled yes --cluster-node-timeout 2000 --min-replicas-to-ack 1 \
-                      --repl-diskless-sync-delay 0 --enable-debug-command yes";
+                      --repl-diskless-sync-delay 0 --enable-debug-command yes --shutdown-timeout 0";
         let kinds = ["--appendonly yes --appendfsync always", "--appendonly yes", "--save 3600 1"];
         let nodes = kinds.map(|kind| {
             let line = format!("{common} {kind} {more}");
