@@ -27,6 +27,11 @@ fn has_keys(node: &TestServer) -> bool {
     node.client().run("INFO keyspace").text().contains("db1:")
 }
 
+/// A node that has been without a quorum for long closes its gateway's connections.
+fn takes_write(node: &TestServer, key: &str) -> bool {
+    gateway::client(node).try_call(&["SET", key, "new"]).is_ok_and(|reply| reply.is_ok())
+}
+
 fn given_up(fleet: &Fleet) -> u64 {
     fleet.running().map(|node| info_number(node, "autopilot_shards_given_up")).sum()
 }
@@ -36,7 +41,7 @@ fn given_up(fleet: &Fleet) -> u64 {
 fn assert_restarts_empty(fleet: &Fleet) {
     eventually("the shard is given up", || given_up(fleet) > 0);
     for node in fleet.running() {
-        eventually("a write succeeds", || gateway::client(node).run("SET other 1").is_ok());
+        eventually("a write succeeds", || takes_write(node, "other"));
         gateway::client(node).check("GET page => null");
         assert!(!has_keys(node));
     }
@@ -88,7 +93,7 @@ fn old_primary_that_returns_after_the_restart_drops_its_keys() {
             .iter()
             .any(|at| info_number(&fleet.nodes[*at], "autopilot_shards_given_up") > 0)
     });
-    eventually("a write succeeds", || gateway::client(node).run("SET page new").is_ok());
+    eventually("a write succeeds", || takes_write(node, "page"));
     fleet.nodes[primary].resume();
     fleet.wait_for_shape(1, 2);
     assert!(!fleet.running().any(has_keys));

@@ -41,7 +41,7 @@ fn write_waits_while_the_replicas_receive_a_large_transaction() {
     let mut count = 20_000;
     loop {
         let began = Instant::now();
-        client.check(&format!("EVAL \"{script}\" 1 counter {count} => (integer) 1"));
+        assert_eq!(client.call(&["EVAL", script, "1", "counter", &count.to_string()]).int(), 1);
         if began.elapsed() > 2 * LONG {
             break;
         }
