@@ -88,8 +88,9 @@ fn requests(case: &Case) -> Vec<Request> {
 pub fn run(case: &Case, nodes: &mut Nodes) -> bool {
     let mut bytes = if case.is_resp3 { encode(&["HELLO", "3"]) } else { Vec::new() };
     bytes.extend(requests(case).iter().flat_map(|request| encode(request)));
-    // RESET leaves every mode that the request may have entered.
-    bytes.extend([encode(&["RESET"]), encode(&[b"ECHO", END])].concat());
+    // RESET leaves every mode that the request may have entered. After CLIENT REPLY SKIP, the first
+    // one has no reply.
+    bytes.extend([encode(&["RESET"]), encode(&["RESET"]), encode(&[b"ECHO", END])].concat());
     let id = (case.context == Context::Served).then(|| nodes.client.run("CLIENT ID").int());
     // A closed connection shows when the replies are read.
     nodes.client.send(&bytes).ok();

@@ -58,6 +58,10 @@ fn write(server: &TestServer, kind: u64, numbers: Range<usize>) {
 fn learn(server: &TestServer) {
     write(server, 1, 0..300);
     eventually("it has learned", || info_number(server, "compression_dictionaries") == 1);
+    eventually("it uses the dictionary", || {
+        write(server, 1, 0..1);
+        info_number(server, "compressed_original_bytes") > 0
+    });
 }
 
 fn fill(server: &TestServer) {
