@@ -74,15 +74,25 @@ pub struct Lease {
     expired: Option<LeaseExpired>,
     /// Invariant: set exactly when [`Context::is_unconfirmed`] is true.
     unconfirmed: Option<Unconfirmed>,
+    /// The end of the grants that a running predecessor may have made before it learned of this
+    /// node's takeover.
+    inherited_until: Millis,
 }
 
 impl Lease {
     /// A lease that never expires, for a node that no election can replace.
     pub fn endless() -> Lease {
-        Lease { until: Millis::MAX, was_granted: false, expired: None, unconfirmed: None }
+        Lease {
+            until: Millis::MAX,
+            was_granted: false,
+            expired: None,
+            unconfirmed: None,
+            inherited_until: Millis::ZERO,
+        }
     }
 
     pub fn rewind(&mut self, now: Millis, timeout: Millis) {
+        self.inherited_until = self.inherited_until.min(now + timeout);
         if self.until != Millis::MAX {
             self.until = self.until.min(now + timeout);
         }
@@ -112,6 +122,12 @@ impl Lease {
 
     pub fn is_expired(&self) -> bool {
         self.expired.is_some()
+    }
+
+    /// Whether another primary's lease may still rest on a grant of this node's predecessor. This
+    /// node has that predecessor's vote, and so must not help to replace the other primary yet.
+    pub(super) fn has_inherited_grants(&self, now: Millis) -> bool {
+        now < self.inherited_until
     }
 
     /// Whether the lease has been expired for so long that waiting clients should get CLUSTERDOWN.
@@ -189,7 +205,7 @@ impl Lease {
     /// Confirms this node as primary once enough nodes have answered the new claim, or the old
     /// primary has become a replica.
     pub fn check_confirmation(&mut self, cx: &mut Context) {
-        let Some(Unconfirmed { over, counts_nodes, claimed_at: Some(since), .. }) =
+        let Some(Unconfirmed { over, is_elected, counts_nodes, claimed_at: Some(since) }) =
             self.unconfirmed
         else {
             return;
@@ -204,6 +220,11 @@ impl Lease {
         {
             self.unconfirmed = None;
             cx.standing.set_unconfirmed(false, KEY);
+            let runs =
+                |it: &Node| cx.now.since(it.gossip.data_received) < cx.settings.lease_duration();
+            if !is_elected && cx.table.get(over).is_some_and(runs) {
+                self.inherited_until = cx.now + cx.settings.lease_duration();
+            }
         }
     }
 

@@ -102,7 +102,9 @@ pub fn check_vote_request(
     }
     // A primary that has announced its own FAIL does not rely on a lease.
     if !forced && !steps_down && !failure::has_announced_own_failure(cx, primary) {
-        if lease_grant::is_leased_to_other(cx, primary, candidate) {
+        if lease_grant::is_leased_to_other(cx, primary, candidate)
+            || lease.has_inherited_grants(cx.now)
+        {
             return Err(Refusal::LeaseHeld);
         }
         if lease.is_expired() || cx.is_unconfirmed() {

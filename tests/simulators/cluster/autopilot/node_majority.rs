@@ -172,7 +172,7 @@ fn restarted_primary_waits_for_a_replica_that_only_the_other_primaries_miss() {
 /// A partition that often follows a takeover at once, or lets a delayed one through.
 #[test]
 fn no_sequence_of_partitions_gives_a_slot_two_leases() {
-    let counts = seeds::run_up_to(SEEDS, "", |seed| {
+    let counts = seeds::run_up_to(SEEDS, "4", |seed| {
         let mut rng = Rng::from_seed(seed ^ 0x5b11);
         let mut fleet = cache(seed, pick(&mut rng, &[3, 3, 3, 4]), 1);
         let surplus = Vec::from_iter((0..pick(&mut rng, &[0, 0, 1, 2])).map(|_| fleet.add()));
