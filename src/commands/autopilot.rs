@@ -7,12 +7,13 @@ use super::gateway::peer::PROVED;
 use super::scripting::function::restore_libraries;
 use super::{Args, Command, Ctx, Reply, cluster};
 use crate::acl::replication_user;
-use crate::base::Slot;
+use crate::base::{Slot, SlotSet};
 use crate::cluster::Admin;
 use crate::cluster::autopilot::{Local, MemoryShortage, ProtectedDatabase, Step, Token};
 use crate::config::table::MaxmemoryPolicy;
-use crate::keyspace::Place;
 use crate::keyspace::compression::Totals;
+use crate::keyspace::kept::KeptRules;
+use crate::keyspace::{AllSlots, Place};
 use crate::script::Policy;
 use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Plan};
 use crate::state::conditions::Condition;
@@ -60,9 +61,10 @@ fn take_step(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         _ if !step.is_allowed_by(&local) => {
             return Err(CmdError::text("ERR This node does not have autopilot-give-up-lost"));
         }
-        Step::Migrate { slots, room, database_rooms, .. } => {
+        Step::Migrate { slots, room, database_rooms, kept_room, .. } => {
             cluster::may_move_slots(cx)?;
-            let all = cx.db.all_slots(args.plan())?;
+            let rules = KeptRules::of(cx.settings);
+            let mut all = cx.db.all_slots(args.plan())?;
             let is_moved =
                 |slot: &Slot| slots.iter().any(|it| (it.0..=it.1).contains(&slot.number()));
             let sizes = Slot::all().filter(is_moved).map(all.slot_sizes()).map(|size| size.1);
@@ -79,10 +81,32 @@ fn take_step(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
                     )));
                 }
             }
+            if let Some(room) = kept_room.filter(|room| local.kept_bytes > *room)
+                && kept_bytes_in(&mut all, rules, &Slot::all().filter(is_moved).collect()) > room
+            {
+                return Err(CmdError::text(
+                    "OOM The target lacks the room for the jobs and other kept keys of the slots: \
+                     let the workers drain the queues, or raise maxmemory",
+                ));
+            }
         }
         _ => {}
     }
     post(cx, local, Some((token, command)))
+}
+
+/// The bytes of the kept keys in some slots. It visits their keys.
+fn kept_bytes_in(all: &mut AllSlots<'_, '_>, rules: KeptRules<'_>, slots: &SlotSet) -> u64 {
+    let mut bytes = 0;
+    all.in_each_database(|all| {
+        let kept = rules.kept(all.keyspace(), all.db());
+        for slot in slots.iter().filter(|_| kept.size.keys > 0) {
+            all.each_in_slot(slot, usize::MAX, |entry| {
+                bytes += if kept.includes(entry) { entry.total_bytes() as u64 } else { 0 };
+            });
+        }
+    });
+    bytes
 }
 
 pub const FUNCTIONS: Command = Command::new(
@@ -213,6 +237,7 @@ fn local_status(cx: &Ctx<'_>) -> Local {
     let digest = |source: &[u8]| crc_fast::checksum(crc_fast::CrcAlgorithm::Crc64Redis, source);
     let policy = settings.maxmemory_policy;
     let deployment = settings.deployment();
+    let (kept_bytes, capacity) = KeptRules::of(settings).total_and_capacity(&server.keyspace);
     Local {
         host: String::from_utf8_lossy(&cx.settings.autopilot_host).into_owned(),
         hosts: server.autopilot.hosts.lock().clone(),
@@ -228,7 +253,10 @@ fn local_status(cx: &Ctx<'_>) -> Local {
         write_problem: write_problem(cx.conditions).map(str::to_owned),
         verdict: server.autopilot.verdict(settings).unwrap_or_default(),
         is_loading: is_loading(cx),
-        has_keys: !cluster::local_key_stats(cx, 0).is_empty,
+        has_keys: !cluster::local_key_stats(cx, 0).is_empty
+            && !server.replication.has_only_queues.load(Ordering::SeqCst),
+        kept_bytes,
+        kept_room: (settings.maxmemory > 0).then(|| capacity.saturating_sub(kept_bytes)),
         is_login_refused: link_problem.as_ref().is_some_and(|it| {
             ["NOAUTH", "WRONGPASS", "NOPERM"].iter().any(|code| it.contains(code))
         }),

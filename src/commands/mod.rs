@@ -25,6 +25,7 @@ pub mod expiry;
 pub mod gateway;
 pub mod generic;
 pub mod geo;
+mod growth;
 pub mod hash;
 pub mod help;
 pub mod hyperloglog;

@@ -6,6 +6,7 @@ use super::Ctx;
 use crate::config::Settings;
 use crate::config::table::MaxmemoryPolicy;
 use crate::spec::{CmdError, CmdResult};
+use crate::state::memory::databases::with_margin;
 use crate::state::{ClientFlags, Server};
 
 const TOO_LARGE: CmdError = CmdError::text("ERR the value would be larger than proto-max-bulk-len");
@@ -59,14 +60,16 @@ impl<'a> Room<'a> {
 
     fn has_memory_for(&self, total: usize, added: u64) -> bool {
         let settings = self.settings;
-        let memory = self.server.memory.load();
         let is_limit =
             settings.maxmemory > 0 && settings.maxmemory_policy == MaxmemoryPolicy::NoEviction;
         // Unlike the sample, the accounting includes the latest batches.
         let used = self.server.keyspace.accounting().used().saturating_sub(self.request_bytes);
         !self.server.can_never_fit(total, settings.maxmemory)
-            && settings.limit_of(self.db).is_none_or(|limit| total as u64 <= limit)
+            && settings.limit_of(self.db).is_none_or(|limit| {
+                let unevictable = self.server.unevictable_bytes(settings, self.db);
+                total as u64 <= limit && unevictable + added <= with_margin(limit)
+            })
             && (!is_limit || used + added <= settings.maxmemory)
-            && settings.memory_base.cgroup_limit.is_none_or(|limit| memory.rss + added <= limit)
+            && self.server.has_room_for(added, settings)
     }
 }

@@ -26,7 +26,7 @@ const CACHE: [(&str, &str); 13] = [
     ("maxmemory-policy", "allkeys-adaptive"),
     ("cluster-require-full-coverage", "no"),
     ("gateway-local-reads", "yes"),
-    ("gateway-outage-timeout", "500"),
+    ("gateway-outage-timeout", ""),
     ("gateway-split-transactions", "yes"),
     ("gateway-stepwise", "yes"),
     ("save", ""),

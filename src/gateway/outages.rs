@@ -66,16 +66,6 @@ impl Outages {
         settings.outage_timeout().since(self.age(node, now))
     }
 
-    /// Whether requests have stopped waiting for the node.
-    pub(super) fn is_over_time(
-        &self,
-        node: Option<NodeId>,
-        settings: &Settings,
-        now: Millis,
-    ) -> bool {
-        self.time_left(node, settings, now) == Millis::ZERO
-    }
-
     /// When the node was last found to be unavailable, if it has an outage.
     pub(super) fn confirmed_at(&self, node: NodeId) -> Option<Millis> {
         self.by_node.get(&Some(node)).map(|outage| outage.confirmed_at)

@@ -85,6 +85,8 @@ pub(super) enum Event {
 pub(super) struct Situation {
     /// `gateway-outage-timeout` is not zero.
     pub contains_outages: bool,
+    /// The part waits for an ordinary failover, so also for a silent node until that is suspected.
+    pub is_patient: bool,
     /// Another node can run the part.
     pub can_move: bool,
     /// The part has not been repeated, and a second run cannot see a later write of its client.
@@ -112,7 +114,8 @@ pub(super) enum Outcome {
 }
 
 pub(super) fn outcome(class: Class, event: Event, situation: Situation) -> Outcome {
-    let Situation { contains_outages, can_move, can_repeat, can_spare_link } = situation;
+    let Situation { contains_outages, is_patient, can_move, can_repeat, can_spare_link } =
+        situation;
     match (class, event) {
         (Class::Optional, _) => Outcome::Skip,
         (_, Event::Closed) => Outcome::Close,
@@ -127,6 +130,7 @@ pub(super) fn outcome(class: Class, event: Event, situation: Situation) -> Outco
         (_, Event::Unavailable) => Outcome::Fail,
         (Class::Blocking, Event::Silent) => Outcome::Wait,
         (_, Event::Silent) if !contains_outages => Outcome::Wait,
+        (Class::Read | Class::Write, Event::Silent) if is_patient => Outcome::Wait,
         (Class::Read, _) if can_repeat => Outcome::Retry,
         _ if !contains_outages => Outcome::Close,
         (Class::Read, _) => Outcome::Fail,

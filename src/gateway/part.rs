@@ -52,6 +52,10 @@ pub(super) struct Block {
     pub count: usize,
     /// The scripts that it calls by their digests, as far as this node has them.
     pub scripts: Vec<Arc<CachedScript>>,
+    /// It adds to a list or stream.
+    pub pushes: bool,
+    /// One of its keys has the name of a queue library's.
+    pub names_queue: bool,
 }
 
 impl Payload {

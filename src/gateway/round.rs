@@ -12,7 +12,7 @@ use super::outcome::Class;
 use super::part::{Payload, Target, least};
 use super::reply::{Kept, Reply, write_partial_failure};
 use super::subscriptions::Change;
-use crate::base::{Millis, NodeId};
+use crate::base::{Millis, NodeId, Slot};
 use crate::resp::{Encoder, RawRequest};
 
 /// The most requests and parts for which a worker's pool keeps storage.
@@ -20,6 +20,8 @@ const POOLED_MAX: usize = 2048;
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum State {
+    /// The part pushes, and is sent only once the rest of its transaction has succeeded.
+    Deferred,
     Unsent,
     Sent,
     Answered(Vec<u8>),
@@ -94,6 +96,33 @@ pub(super) enum Run {
     Second(usize),
 }
 
+/// The slots to which a round has written what may be the payloads of jobs.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Payloads {
+    #[default]
+    None,
+    In(Slot),
+    Spread,
+}
+
+impl Payloads {
+    /// Adds a write to one slot, or with `None` to several.
+    #[inline]
+    pub fn add(&mut self, slot: Option<Slot>) {
+        *self = match (*self, slot) {
+            (Payloads::None, Some(slot)) => Payloads::In(slot),
+            (Payloads::In(known), Some(slot)) if known == slot => *self,
+            _ => Payloads::Spread,
+        };
+    }
+
+    /// Whether a push to this slot could overtake one of the writes.
+    #[inline]
+    pub fn may_be_overtaken_by(self, slot: Slot) -> bool {
+        self != Payloads::None && self != Payloads::In(slot)
+    }
+}
+
 #[derive(Debug)]
 struct Request {
     reply: Reply,
@@ -133,6 +162,9 @@ pub(super) struct Round {
     pub has_bulk_read: bool,
     /// A request may read its keys again in a later phase, so only reads may follow it.
     pub has_phases: bool,
+    pub payloads: Payloads,
+    /// Some parts are [`State::Deferred`].
+    has_deferred: bool,
     pub run: Run,
     /// The NOACK replies that the router has made of other replies, and must count.
     pub own_noacks: u32,
@@ -247,6 +279,39 @@ impl Round {
         *reply = Reply::Kept(Box::new(Kept { rule, result: Vec::new() }));
     }
 
+    /// Defers the blocks of the last request that push.
+    pub fn defer_pushes(&mut self) {
+        let parts = self.requests.last().expect("the round has a request").parts.clone();
+        for part in &mut self.parts[parts] {
+            if matches!(&part.payload, Payload::Transaction(block) if block.pushes) {
+                part.state = State::Deferred;
+                self.has_deferred = true;
+            }
+        }
+    }
+
+    /// Once the oldest request's other parts have their replies, makes its deferred ones unsent, or
+    /// fails them if another has failed. Returns whether it did.
+    #[inline]
+    pub fn release_pushes(&mut self, out: &mut Encoder) -> bool {
+        let parts = self.oldest_parts();
+        if !self.has_deferred || self.next_unsent(parts.clone()).is_some() {
+            return false;
+        }
+        self.has_deferred = false;
+        let has_failed =
+            |part: &Part| matches!(&part.state, State::Answered(reply) if reply[0] == b'-');
+        let failed = self.parts[parts.clone()].iter().find(|part| has_failed(part));
+        let error = failed.map(|part| part.reply().to_vec());
+        for index in parts {
+            if self.parts[index].state == State::Deferred {
+                self.parts[index].state = State::Unsent;
+                error.iter().for_each(|error| self.answer(index, error, out));
+            }
+        }
+        true
+    }
+
     /// Drops the reply of the last request.
     pub fn suppress_last_reply(&mut self) {
         let request = self.requests.last_mut().expect("the round has a request");
@@ -286,8 +351,9 @@ impl Round {
     /// The number of parts that may have had an effect, and whose replies the client lacks.
     #[cold]
     pub fn started_effects(&self) -> usize {
+        let is_waiting = |state: &State| matches!(state, State::Deferred | State::Unsent);
         let open = self.parts.iter().filter(|part| !self.is_written(part.request));
-        open.filter(|part| part.traits.class.has_effect() && part.state != State::Unsent).count()
+        open.filter(|part| part.traits.class.has_effect() && !is_waiting(&part.state)).count()
     }
 
     /// Whether the round begins subscriptions.
@@ -321,7 +387,7 @@ impl Round {
     }
 
     pub fn is_finished(&self, index: usize) -> bool {
-        !matches!(self.parts[index].state, State::Unsent | State::Sent)
+        !matches!(self.parts[index].state, State::Deferred | State::Unsent | State::Sent)
     }
 
     /// The first unsent part in a range.
@@ -365,7 +431,7 @@ impl Round {
                 request.missing -= 1;
             }
             State::Skipped => request.missing -= 1,
-            State::Unsent | State::Lost => {}
+            State::Deferred | State::Unsent | State::Lost => {}
         }
         if matches!(state, State::Answered(_) | State::Skipped) {
             self.open_effects -= usize::from(part.traits.class.has_effect());
@@ -557,7 +623,7 @@ impl Round {
             match self.parts[index].state {
                 State::Unsent => self.set(index, State::Skipped),
                 State::Answered(_) => self.parts[index].state = State::Skipped,
-                State::Sent | State::Skipped | State::Lost => {}
+                State::Deferred | State::Sent | State::Skipped | State::Lost => {}
             }
         }
         self.write_replies(out);

@@ -69,6 +69,7 @@ impl CompressionPass {
     /// Works on the next buckets of the current slot. Returns the bytes of their plain values.
     fn visit(&mut self, keyspace: &Keyspace, store: &mut SlotStore) -> usize {
         let compressor = keyspace.compressor();
+        let categorizer = keyspace.categorizer(self.db as u8);
         let mut offered = 0;
         let mut outdated = 0;
         let mut hashes = Vec::new();
@@ -87,7 +88,7 @@ impl CompressionPass {
             });
             for hash in hashes.drain(..) {
                 let spot = store.locate_hash(hash, keyspace.hasher()).expect("the slot is locked");
-                store.edit(hash, spot, |entry| compress(entry, compressor));
+                store.edit(hash, spot, categorizer, |entry| compress(entry, compressor));
             }
             match next {
                 Some(next) => self.position = next,

@@ -47,28 +47,22 @@ struct Stripe {
     bytes: AtomicI64,
 }
 
-/// The numbers of keys, of keys with an expiry, of collections with expiring elements, and of
-/// bytes. A stripe is allocated when it is first updated.
-pub(super) struct KeyCounts {
-    stripes: [OnceLock<Box<CachePadded<Stripe>>>; STRIPES],
+/// One `T` for each thread. A stripe is allocated when its thread first asks for it.
+pub(super) struct Stripes<T> {
+    stripes: [OnceLock<Box<CachePadded<T>>>; STRIPES],
     /// No stripe from this index on is allocated.
     end: AtomicUsize,
-    bytes: CachePadded<AtomicI64>,
 }
 
-impl Default for KeyCounts {
-    fn default() -> KeyCounts {
-        KeyCounts {
-            stripes: [const { OnceLock::new() }; STRIPES],
-            end: AtomicUsize::new(0),
-            bytes: CachePadded::default(),
-        }
+impl<T> Default for Stripes<T> {
+    fn default() -> Stripes<T> {
+        Stripes { stripes: [const { OnceLock::new() }; STRIPES], end: AtomicUsize::new(0) }
     }
 }
 
-impl KeyCounts {
+impl<T: Default> Stripes<T> {
     #[inline]
-    fn own_stripe(&self) -> &Stripe {
+    pub(super) fn own(&self) -> &T {
         let index = OWN_STRIPE.get();
         self.stripes[index].get_or_init(|| {
             self.end.fetch_max(index + 1, Ordering::Relaxed);
@@ -76,24 +70,34 @@ impl KeyCounts {
         })
     }
 
-    fn used_stripes(&self) -> impl Iterator<Item = &Stripe> {
+    pub(super) fn used(&self) -> impl Iterator<Item = &T> {
         let used = &self.stripes[..self.end.load(Ordering::Relaxed)];
-        used.iter().filter_map(OnceLock::get).map(|stripe| -> &Stripe { stripe })
+        used.iter().filter_map(OnceLock::get).map(|stripe| -> &T { stripe })
     }
+}
 
+/// The numbers of keys, of keys with an expiry, of collections with expiring elements, and of
+/// bytes.
+#[derive(Default)]
+pub(super) struct KeyCounts {
+    stripes: Stripes<Stripe>,
+    bytes: CachePadded<AtomicI64>,
+}
+
+impl KeyCounts {
     pub(super) fn add_subexpiry(&self, change: i64) {
-        self.own_stripe().subexpiry.fetch_add(change, Ordering::Relaxed);
+        self.stripes.own().subexpiry.fetch_add(change, Ordering::Relaxed);
     }
 
     /// The number of collections with expiring elements. Exact when no thread is writing.
     pub(super) fn subexpiry(&self) -> usize {
-        let counts = self.used_stripes().map(|stripe| stripe.subexpiry.load(Ordering::Relaxed));
+        let counts = self.stripes.used().map(|stripe| stripe.subexpiry.load(Ordering::Relaxed));
         usize::try_from(counts.sum::<i64>()).unwrap_or(0)
     }
 
     #[inline]
     pub(super) fn add(&self, Growth { keys, expires, bytes }: Growth) {
-        let stripe = self.own_stripe();
+        let stripe = self.stripes.own();
         if keys != 0 {
             stripe.keys.fetch_add(keys, Ordering::Relaxed);
         }
@@ -116,13 +120,13 @@ impl KeyCounts {
 
     /// The bytes. Exact when no thread is writing.
     pub(super) fn bytes(&self) -> u64 {
-        let held = self.used_stripes().map(|stripe| stripe.bytes.load(Ordering::Relaxed));
+        let held = self.stripes.used().map(|stripe| stripe.bytes.load(Ordering::Relaxed));
         (held.sum::<i64>() + self.bytes.load(Ordering::Relaxed)).max(0) as u64
     }
 
     /// Replaces the bytes. No thread may be writing.
     pub(super) fn set_bytes(&self, bytes: u64) {
-        self.used_stripes().for_each(|stripe| stripe.bytes.store(0, Ordering::Relaxed));
+        self.stripes.used().for_each(|stripe| stripe.bytes.store(0, Ordering::Relaxed));
         self.bytes.store(bytes as i64, Ordering::Relaxed);
     }
 
@@ -130,7 +134,7 @@ impl KeyCounts {
     pub(super) fn sum(&self) -> (usize, usize) {
         let mut keys = 0;
         let mut expires = 0;
-        for stripe in self.used_stripes() {
+        for stripe in self.stripes.used() {
             keys += stripe.keys.load(Ordering::Relaxed);
             expires += stripe.expires.load(Ordering::Relaxed);
         }
@@ -152,7 +156,7 @@ mod tests {
             counts.add(Growth { keys, expires, bytes: 0 });
         }
         assert_eq!(counts.sum(), (8, 3));
-        let used = (0..STRIPES).filter(|index| counts.stripes[*index].get().is_some());
+        let used = (0..STRIPES).filter(|index| counts.stripes.stripes[*index].get().is_some());
         assert_eq!(used.collect::<Vec<_>>(), [1, 5, STRIPES - 1]);
     }
 

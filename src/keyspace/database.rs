@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use super::cells::{Cells, needed_bytes};
 use super::counts::KeyCounts;
 use super::crowded::CrowdedSlots;
+use super::kept::CategoryCounts;
 use super::occupancy::Occupancy;
 use super::schedule::ExpirySchedule;
 use crate::base::{Rng, Slot};
@@ -25,6 +26,7 @@ struct SlotCounts([AtomicUsize; 2]);
 pub(super) struct Database {
     pub cells: Cells,
     pub key_counts: KeyCounts,
+    pub categories: CategoryCounts,
     /// The slots that have keys. `expiring` is those that have keys with an expiry.
     occupied: Occupancy,
     expiring: Occupancy,

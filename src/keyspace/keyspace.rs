@@ -15,12 +15,13 @@ use arc_swap::{ArcSwapOption, Guard};
 
 use super::access::Expiry;
 use super::accounting::MemoryAccounting;
-use super::adaptive::AdaptivePolicy;
 use super::adaptive::hottest::Hottest;
+use super::adaptive::{AdaptivePolicy, Newcomers};
 use super::compression::Compressor;
 use super::counts::Growth;
 use super::database::Database;
 use super::hidden::HiddenSlots;
+use super::kept::QueueGrowth;
 use super::lock::KeyspaceLock;
 use super::lru::LruMode;
 use super::queues::Queues;
@@ -64,6 +65,8 @@ pub struct Keyspace {
     queues: ArcSwapOption<Queues>,
     adaptive: AdaptivePolicy,
     pub(super) hottest: Hottest,
+    pub(super) newcomers: Newcomers,
+    pub(super) queue_growth: QueueGrowth,
     traffic: TrafficSampler,
     /// The slots whose keys clients must not see yet.
     hidden: HiddenSlots,
@@ -100,6 +103,8 @@ impl Keyspace {
             queues: ArcSwapOption::empty(),
             adaptive: AdaptivePolicy::default(),
             hottest: Hottest::default(),
+            newcomers: Newcomers::default(),
+            queue_growth: QueueGrowth::default(),
             traffic: TrafficSampler::default(),
             hidden: HiddenSlots::default(),
             snapshots: Snapshots::default(),
@@ -410,7 +415,13 @@ impl Keyspace {
 
     /// Empties a slot and returns its table. The caller frees it, on another thread if it is large.
     pub(super) fn flush_slot(&self, place: Place) -> Table {
-        self.with_slot(place, |store| self.empty_slot(place, store))
+        self.with_slot(place, |store| self.flush_locked_slot(place, store))
+    }
+
+    /// Like [`Keyspace::flush_slot`], for a slot that the caller has locked.
+    pub(super) fn flush_locked_slot(&self, place: Place, store: &mut SlotStore) -> Table {
+        self.categorizer(place.db).removed_all(store.table());
+        self.empty_slot(place, store)
     }
 
     /// Swaps two databases; see [`super::LockedSlots::swap`].
@@ -421,6 +432,8 @@ impl Keyspace {
             database.schedule.fill();
         }
         self.adaptive.swapped(one, other);
+        // The keys come under other bounds.
+        self.queue_growth.add(1);
         let (one, other) = (&self.order[usize::from(one)], &self.order[usize::from(other)]);
         let index = one.swap(other.load(Ordering::Relaxed), Ordering::Relaxed);
         other.store(index, Ordering::Relaxed);

@@ -23,6 +23,7 @@ pub mod evict;
 mod fifo;
 mod hash;
 mod hidden;
+pub mod kept;
 #[expect(clippy::module_inception, reason = "the type the directory is named after")]
 pub mod keyspace;
 pub mod lock;

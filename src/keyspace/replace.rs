@@ -42,7 +42,12 @@ impl Keyspace {
                 let epoch = self.snapshot_epoch();
                 self.with_slot(place, |store| store.replace(new, epoch));
             }
+            self.allocated(db).inspect(|database| database.categories.clear());
+            if let Some(loaded) = other.allocated(db) {
+                self.database(db).categories.add_all(&loaded.categories);
+            }
         }
+        self.queue_growth.add(other.queue_growth());
         self.reset_queues();
         self.adaptive().restart();
         garbage

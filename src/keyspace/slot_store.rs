@@ -6,6 +6,7 @@
 //! expires before `next_expiry`.
 
 use super::entry::{Entry, EntryMut, EntryRef};
+use super::kept::{Categorizer, Footprint};
 use super::table::{Spot, Table};
 use crate::base::{KeyHasher, Millis};
 
@@ -87,10 +88,26 @@ impl Tally {
 
     /// Stops counting an entry that is about to be changed, or was removed.
     #[inline]
-    fn subtract(&mut self, entry: EntryRef<'_>) {
-        self.subtract_bytes(entry.total_bytes() as u64);
+    fn subtract(&mut self, entry: EntryRef<'_>) -> Footprint {
+        let footprint = Footprint::of(entry);
+        self.subtract_bytes(footprint.bytes as u64);
         self.expires -= u32::from(entry.expiry().is_some());
         self.forget_elements(|| entry.next_element_expiry());
+        footprint
+    }
+
+    /// Counts an entry that was added or changed.
+    #[inline(always)]
+    fn add(&mut self, entry: EntryRef<'_>) -> Footprint {
+        let footprint = Footprint::of(entry);
+        self.add_bytes(footprint.bytes as u64);
+        if let Some(at) = entry.expiry() {
+            self.expires += 1;
+            self.added_expiry = self.added_expiry.min(at);
+        }
+        self.note_elements(entry.next_element_expiry());
+        self.note_cleanup(entry.next_cleanup());
+        footprint
     }
 
     /// Stops counting a collection that [`Tally::note_elements`] counted.
@@ -240,13 +257,13 @@ impl SlotStore {
     /// of elements left.
     pub(super) fn expire_elements(
         &mut self,
-        hash: u64,
-        place: Spot,
+        (hash, place): (u64, Spot),
+        categorizer: Categorizer<'_>,
         now: Millis,
         max: usize,
         gone: &mut dyn FnMut(&[u8]),
     ) -> usize {
-        self.edit(hash, place, |entry| entry.expire_elements(now, max, gone));
+        self.edit(hash, place, categorizer, |entry| entry.expire_elements(now, max, gone));
         self.table.at(hash, place).elements()
     }
 
@@ -256,40 +273,28 @@ impl SlotStore {
         &mut self,
         hash: u64,
         place: Spot,
+        categorizer: Categorizer<'_>,
         change: impl FnOnce(EntryMut<'_>) -> R,
     ) -> R {
-        self.tally.subtract(self.table.at(hash, place));
+        let old = self.tally.subtract(self.table.at(hash, place));
         let result = change(self.table.at_mut(hash, place));
-        let after = Self::footprint(self.table.at(hash, place));
-        self.add(after);
+        let entry = self.table.at(hash, place);
+        let new = self.tally.add(entry);
+        if new != old {
+            categorizer.changed((entry.key(), entry.lru()), old, new);
+        }
         result
     }
 
-    #[inline]
-    fn footprint(entry: EntryRef<'_>) -> (u64, Option<Millis>, Millis, Millis) {
-        (
-            entry.total_bytes() as u64,
-            entry.expiry(),
-            entry.next_element_expiry(),
-            entry.next_cleanup(),
-        )
-    }
-
-    #[inline]
-    fn add(&mut self, (bytes, expiry, elements, cleanup): (u64, Option<Millis>, Millis, Millis)) {
-        let tally = &mut self.tally;
-        tally.add_bytes(bytes);
-        if let Some(at) = expiry {
-            tally.expires += 1;
-            tally.added_expiry = tally.added_expiry.min(at);
-        }
-        tally.note_elements(elements);
-        tally.note_cleanup(cleanup);
-    }
-
     /// Adds an entry. Its key must not be present.
-    pub fn insert(&mut self, hash: u64, entry: Entry, hasher: &KeyHasher) -> EntryMut<'_> {
-        self.add(Self::footprint(entry.view()));
+    pub fn insert(
+        &mut self,
+        hash: u64,
+        entry: Entry,
+        hasher: &KeyHasher,
+        categorizer: Categorizer<'_>,
+    ) -> EntryMut<'_> {
+        categorizer.added(entry.view(), self.tally.add(entry.view()));
         self.table.insert(hash, entry, hasher)
     }
 
@@ -306,16 +311,18 @@ impl SlotStore {
         self.table.reserve(keys);
     }
 
-    pub(super) fn remove_at(&mut self, hash: u64, place: Spot, hasher: &KeyHasher) -> Entry {
+    pub(super) fn remove_at(
+        &mut self,
+        hash: u64,
+        place: Spot,
+        hasher: &KeyHasher,
+        categorizer: Categorizer<'_>,
+    ) -> Entry {
         let entry = self.table.remove_at(hash, place);
+        categorizer.removed(entry.view());
         self.tally.subtract(entry.view());
         self.table.shrink_if_sparse(hasher);
         entry
-    }
-
-    pub fn remove(&mut self, hash: u64, key: &[u8], hasher: &KeyHasher) -> Option<Entry> {
-        let place = self.locate(hash, key)?;
-        Some(self.remove_at(hash, place, hasher))
     }
 
     /// Takes the whole table, so that it can be freed elsewhere. The caller must take care of a
@@ -350,6 +357,7 @@ impl SlotStore {
     pub(super) fn sweep_bucket(
         &mut self,
         walk: &mut SlotSweep,
+        categorizer: Categorizer<'_>,
         now: Millis,
         mut taken: impl FnMut(Entry),
         due: &mut Vec<Box<[u8]>>,
@@ -376,6 +384,7 @@ impl SlotStore {
             false
         };
         let next = table.sweep(walk.position, gone, |entry| {
+            categorizer.removed(entry.view());
             tally.subtract(entry.view());
             taken(entry);
         });

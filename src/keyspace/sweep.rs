@@ -288,7 +288,9 @@ impl BlockSweep {
                     swept.removed += 1;
                     garbage.extend(Garbage::if_heavy(entry));
                 };
-                self.walk_ended = store.sweep_bucket(&mut self.walk, now, taken, &mut self.due);
+                let categorizer = keyspace.categorizer(place.db);
+                self.walk_ended =
+                    store.sweep_bucket(&mut self.walk, categorizer, now, taken, &mut self.due);
             }
             if self.walk_ended && self.due.is_empty() {
                 store.step(STEP_BUCKETS, keyspace.hasher());
@@ -320,7 +322,7 @@ fn expire_records(
     let spot = store.locate(hash, key).filter(|&spot| is_due(store, spot))?;
     keyspace.before_change(place, store, hash);
     let expire = |entry: EntryMut<'_>| entry.get_mut::<Stream>().map(|it| it.expire_records(now));
-    Some((store.edit(hash, spot, expire)?, is_due(store, spot)))
+    Some((store.edit(hash, spot, keyspace.categorizer(place.db), expire)?, is_due(store, spot)))
 }
 
 /// Removes expired elements of a collection, and the key if none remain. Returns the number
@@ -343,17 +345,18 @@ fn expire_elements(
     keyspace.before_change(place, store, hash);
     let mut elements: Vec<Box<[u8]>> = Vec::new();
     let mut gone = |element: &[u8]| elements.push(element.into());
-    let left = store.expire_elements(hash, spot, now, ELEMENTS_MAX, &mut gone);
+    let categorizer = keyspace.categorizer(place.db);
+    let left = store.expire_elements((hash, spot), categorizer, now, ELEMENTS_MAX, &mut gone);
     if left == 0 && elements.is_empty() {
         // All elements have expired, and there are too many to list, so the whole key expires.
         report(Removed::Key(key));
-        garbage.push(Garbage::Entry(store.remove_at(hash, spot, keyspace.hasher())));
+        garbage.push(Garbage::Entry(store.remove_at(hash, spot, keyspace.hasher(), categorizer)));
         return (0, false);
     }
     report(Removed::Elements { key, elements: &elements });
     if left == 0 {
         report(Removed::Emptied(key));
-        drop(store.remove_at(hash, spot, keyspace.hasher()));
+        drop(store.remove_at(hash, spot, keyspace.hasher(), categorizer));
     }
     (elements.len(), due(store).is_some())
 }

@@ -48,5 +48,13 @@ bitflags! {
         const BETWEEN_NODES = 1 << 21;
         /// It stands for the MONITOR of a gateway's client.
         const MONITORS = 1 << 22;
+        /// It takes elements from one key and adds them to another, as a queue's worker does.
+        const MOVES_ELEMENTS = 1 << 23;
+        /// It usually changes a collection without adding an element.
+        const UPDATES_ELEMENTS = 1 << 24;
+        /// It adds elements to a list or stream, where a worker may wait for them.
+        const PUSHES = 1 << 25;
+        /// It always stores a string with a TTL.
+        const SETS_TTL = 1 << 26;
     }
 }

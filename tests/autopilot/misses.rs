@@ -25,11 +25,13 @@ pub fn serves(node: &TestServer, key: usize) -> bool {
 
 #[test]
 #[ignore = "slow"]
-fn lagging_replica_is_not_in_sync_and_brings_no_deleted_key_back() {
+fn lagging_replica_is_not_in_sync_and_keeps_its_jobs_but_no_deleted_key() {
     // With this factor no replica is too old.
-    let mut fleet = Fleet::formed(3, 1, &format!("{CACHE} --cluster-replica-validity-factor 0"));
+    let more = "--cluster-replica-validity-factor 0 --maxmemory-policy allkeys-adaptive";
+    let mut fleet = Fleet::formed(3, 1, &format!("{CACHE} {more}"));
     let shard = fleet.shards().remove(1);
     let key = replicated_key(&fleet.nodes[shard[0]]);
+    fleet.nodes[shard[0]].client().check(&format!("RPUSH {{{key}}}jobs 1 => 1\nWAIT 1 0 => 1"));
     fleet.nodes[shard[1]].client().check("CLIENT PAUSE 600000 WRITE => +OK");
     fleet.nodes[shard[0]].client().check(&format!("DEL {key} => 1"));
     eventually("the replica knows that it lags", || {
@@ -37,10 +39,10 @@ fn lagging_replica_is_not_in_sync_and_brings_no_deleted_key_back() {
     });
     fleet.nodes[shard[0]].kill();
     let replica = &fleet.nodes[shard[1]];
-    eventually("the replica is empty", || replica.client().run("DBSIZE").int() == 0);
+    eventually("the replica has only the jobs", || replica.client().run("DBSIZE").int() == 1);
     replica.client().check("CLIENT UNPAUSE => +OK");
     eventually("the replica serves", || serves(replica, key));
-    replica.client().check(&format!("GET {key} => null"));
+    replica.client().check(&format!("GET {key} => null\nLLEN {{{key}}}jobs => 1"));
 }
 
 #[test]
@@ -147,4 +149,23 @@ fn replica_that_another_node_reaches_is_not_forgotten() {
     eventually("it notices", || reports(coordinator, "waiting", "the network"));
     coordinator.client().check("CONFIG SET autopilot-replace-after 2 => +OK");
     assert!(!until(Duration::from_secs(4), is_forgotten));
+}
+
+#[test]
+#[ignore = "slow"]
+fn lagging_replica_keeps_its_jobs_when_its_primary_restarts_empty_at_once() {
+    let more = "--cluster-replica-validity-factor 0 --maxmemory-policy allkeys-adaptive";
+    let mut fleet = Fleet::formed(3, 1, &format!("{CACHE} {more}"));
+    let shard = fleet.shards().remove(1);
+    let key = replicated_key(&fleet.nodes[shard[0]]);
+    fleet.nodes[shard[0]].client().check(&format!("RPUSH {{{key}}}jobs 1 => 1\nWAIT 1 0 => 1"));
+    let mut replica = fleet.nodes[shard[1]].client();
+    replica.check("CONFIG SET primaryuser nobody primaryauth wrong => +OK");
+    replica.check("CLIENT KILL TYPE master => 1");
+    fleet.nodes[shard[0]].client().check(&format!("DEL {key} => 1"));
+    fleet.nodes[shard[0]].client().check("CONFIG SET shutdown-timeout 0 => +OK");
+    fleet.nodes[shard[0]].stop();
+    fleet.start([shard[0]]);
+    eventually("the replica serves", || serves(&fleet.nodes[shard[1]], key));
+    replica.check(&format!("GET {key} => null\nLLEN {{{key}}}jobs => 1"));
 }

@@ -68,8 +68,9 @@ fn cache_serves_again_after_all_nodes_restart_and_ignores_a_leftover_snapshot() 
 }
 
 #[test]
-fn survivor_drops_its_keys_and_keeps_the_functions() {
+fn survivor_drops_its_keys_and_keeps_the_functions_and_the_jobs() {
     let (mut fleet, [primary, replica, survivor]) = filled("");
+    fleet.client().check("RPUSH jobs 1 => 1\nHSET rq:job:1 f v => 1\nWAIT 2 0 => 2");
     kill_and_start(&mut fleet, &[primary, replica]);
     assert_restarts_empty(&fleet);
     fleet.client().check("FCALL f 0 => 8");
@@ -77,7 +78,7 @@ fn survivor_drops_its_keys_and_keeps_the_functions() {
     fleet.wait_for_shape(1, 2);
     fleet.nodes[survivor].kill();
     eventually("a replica has taken over", || fleet.client().run("SET page new").is_ok());
-    fleet.client().check("EXISTS other => 1\nFCALL f 0 => 8");
+    fleet.client().check("EXISTS other jobs rq:job:1 => 3\nFCALL f 0 => 8");
 }
 
 #[test]

@@ -173,3 +173,15 @@ fn disable_thp_acts_only_if_the_kernel_always_uses_huge_pages() {
         assert_eq!(has_huge_pages(server.pid()), expected, "{modes} {directives:?}");
     }
 }
+
+#[test]
+fn short_request_for_a_large_value_needs_room_in_the_container() {
+    let server = TestServer::start(&["--container-memory-limit", "300mb", "--maxmemory", "290mb"]);
+    server.client().check(
+        "SETRANGE a 150000000 x => 150000001
+         SETBIT b 1200000000 1 => free memory below the container
+         COPY a b => free memory below the container
+         SETBIT a 1100000000 1 => 0
+         SETBIT b 8000000 1 => 0",
+    );
+}

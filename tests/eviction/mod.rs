@@ -12,6 +12,7 @@ mod containers;
 mod exempt;
 mod expiry;
 mod imports;
+mod kept;
 mod many_workers;
 mod memory_release;
 mod sharing;

@@ -14,6 +14,7 @@ mod local_reads;
 mod matrix;
 mod messages;
 mod outages;
+mod queues;
 mod redirects;
 mod relay;
 mod renames;

@@ -723,7 +723,21 @@ tests:
         values: 100+0x5
       - series: 'redis_db_memory_limit_bytes{job="redpoll",instance="a:1",db="db2",policy="allkeys-adaptive"}'
         values: 100+0x5
+      - series: 'redis_db_kept_bytes{job="redpoll",instance="a:1",db="db3"}'
+        values: 81+0x5
+      - series: 'redis_db_kept_limit_bytes{job="redpoll",instance="a:1",db="db3"}'
+        values: 100+0x5
+      - series: 'redis_db_kept_bytes{job="redpoll",instance="a:1",db="db4"}'
+        values: 80+0x5
+      - series: 'redis_db_kept_limit_bytes{job="redpoll",instance="a:1",db="db4"}'
+        values: 100+0x5
     alert_rule_test:
+      - alertname: RedpollBacklogNearLimit
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: { job: "redpoll", instance: "a:1", db: "db3", severity: "warning" }
+            exp_annotations:
+              summary: "The jobs of db3 on a:1 use over 80 % of the memory at which producers get OOM"
       - alertname: RedpollDatabaseNearLimit
         eval_time: 2m
         exp_alerts:

@@ -232,6 +232,14 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.db }} on {{ $labels.instance }} uses over 80 % of its limit, at which writes may get OOM"
+      - alert: RedpollBacklogNearLimit
+        expr: >-
+          redis_db_kept_bytes / redis_db_kept_limit_bytes > 0.8
+          and on (job, instance) redis_instance_info{role="master"}
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "The jobs of {{ $labels.db }} on {{ $labels.instance }} use over 80 % of the memory at which producers get OOM"
       - alert: RedpollMemoryNearSystemLimit
         expr: >-
           redis_memory_used_rss_bytes / ((redis_cgroup_memory_limit_bytes > 0) or

@@ -177,13 +177,14 @@ impl<'a> Outage<'a> {
         self.inventory.live_owners().find(|node| node.has_missed(self.shard.primary.entry))
     }
 
-    /// A replica that can take the slots without keys. There is none while only other nodes reach a
-    /// member, because that member may have the keys.
+    /// A replica that can take the slots without keys, if possible with its queues. There is none
+    /// while only other nodes reach a member, because that member may have the keys.
     fn empty_member(&self) -> Option<&'a Status> {
         if !self.shard.members.iter().all(|member| member.is_live() || member.is_dead()) {
             return None;
         }
-        self.shard.replicas().find(|it| it.may_lead() && !it.local.has_keys)
+        let able = self.shard.replicas().filter(|it| it.may_lead() && !it.local.has_keys);
+        able.min_by_key(|it| it.local.kept_bytes == 0)
     }
 
     /// Whether no live primary has heard from the dead one for a node timeout, and so granted it a

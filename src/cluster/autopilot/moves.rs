@@ -66,9 +66,15 @@ pub(super) fn plan(inventory: &Inventory<'_>) -> Option<Plan> {
     if let Some(&(db, _)) = database_rooms.iter().find(is_full) {
         return Some(State::Blocked.because(Reason::DatabaseFull { source, target, db }).into());
     }
+    let kept_room = to.local.kept_room.map(|free| room_for(&from.local, &to.local, free));
+    let kept = (from.local.kept_bytes / has.max(1) as u64).saturating_mul(slots.len() as u64);
+    if kept_room.is_some_and(|room| kept > room) {
+        return Some(State::Blocked.because(Reason::KeptKeysFull { source, target }).into());
+    }
     let slots = ranges_of(&slots);
     let doing = format!("moving slots from {source}, which has {has}, to {target}");
-    Some(Plan::step(from, Step::Migrate { to: to.me.id, slots, room, database_rooms }, doing))
+    let step = Step::Migrate { to: to.me.id, slots, room, database_rooms, kept_room };
+    Some(Plan::step(from, step, doing))
 }
 
 /// The room of each protected database on the target.

@@ -91,6 +91,10 @@ pub enum Reason {
         target: String,
         db: u8,
     },
+    KeptKeysFull {
+        source: String,
+        target: String,
+    },
 
     RefusedLogin {
         node: String,
@@ -284,6 +288,10 @@ impl Reason {
                     "the slots of {source} would take database {db} over its limit on {target}"
                 ),
                 "raise that limit in maxmemory-databases, raise maxmemory, or delete keys",
+            ),
+            Reason::KeptKeysFull { source, target } => colon(
+                format!("{target} lacks the room for the jobs and other kept keys of {source}"),
+                "let the workers drain the queues, delete finished jobs, or raise maxmemory",
             ),
             Reason::RefusedLogin { node, primary } => colon(
                 format!("{node} cannot log in to its primary {primary}"),

@@ -153,14 +153,22 @@ impl<'a> LostQuorum<'a> {
         })
     }
 
-    /// The candidate and the term of a new restart. The candidate's function libraries become the
-    /// shard's. A replica is preferred, because a restarted primary has marked itself as failing.
+    /// The candidate and the term of a new restart. The candidate's function libraries and queues
+    /// become the shard's. A replica is preferred, because a restarted primary has marked itself as
+    /// failing.
     fn new_restart(&self) -> Option<(&'a Status, Term)> {
         let able = self.voters.iter().filter(|it| !it.node.refuses_failover);
         let best = able.max_by_key(|Voter { node, state }| {
             let has_functions = node.local.functions != 0;
             let is_member = state.group.is_some();
-            (has_functions, is_member, state.log_term, node.me.is_replica, Reverse(node.me.id))
+            (
+                has_functions,
+                node.local.kept_bytes > 0,
+                is_member,
+                state.log_term,
+                node.me.is_replica,
+                Reverse(node.me.id),
+            )
         })?;
         let votes = self.voters.iter().filter_map(|voter| voter.state.vote);
         let term = Term {

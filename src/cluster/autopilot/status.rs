@@ -168,7 +168,12 @@ pub struct Local {
     /// A cache's full sync does not count once its primary has stopped sending, because a promotion
     /// cancels it.
     pub is_loading: bool,
+    /// The queues that remain after its other keys were given up do not count.
     pub has_keys: bool,
+    /// The bytes of the keys that are never evicted, such as jobs.
+    pub kept_bytes: u64,
+    /// The further kept bytes that a migration may bring. `None` if there is no bound.
+    pub kept_room: Option<u64>,
     /// The primary of the replication thread, which learns of a new one after the node table does.
     #[serde(skip)]
     pub upstream: Option<NodeId>,

@@ -36,13 +36,14 @@ pub enum Step {
     Failover,
     /// Replace a lost primary without an election.
     TakeOver,
-    /// Delete this replica's keys, which are too old to be served.
+    /// Delete this replica's keys, which are too old to be served. Its queues stay.
     DropKeys,
     /// Take the slots of a lost shard, without its keys.
     GiveUp {
         slots: Vec<(u16, u16)>,
     },
-    /// Delete this node's keys, and vote for an empty restart of its single shard in `term`.
+    /// Delete this node's keys except its queues, and vote for an empty restart of its single shard
+    /// in `term`.
     DiscardData {
         group: String,
         term: Term,
@@ -63,6 +64,9 @@ pub enum Step {
         /// The same for each database that has its own policy on the target.
         #[serde(default)]
         database_rooms: Vec<(u8, u64)>,
+        /// The same for the kept keys of all databases.
+        #[serde(default)]
+        kept_room: Option<u64>,
     },
 }
 

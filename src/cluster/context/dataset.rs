@@ -20,6 +20,8 @@ pub struct Dataset {
     /// The data is of another shard, so its offset means nothing in this one.
     pub is_foreign: bool,
     pub contents: Contents,
+    /// This replica has lost its link, and has queues that would outlast its other keys.
+    pub has_stranded_queues: bool,
     pub stream: Stream,
     pub lineage: Lineage,
     /// On a replica: the time since it last received a byte from a primary of its shard, or noticed

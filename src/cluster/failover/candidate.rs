@@ -16,12 +16,13 @@ use tracing::{info, warn};
 
 use super::lease::Lease;
 use super::manual::ManualFailover;
-use super::restarted_primary::is_shard_empty;
+use super::restarted_primary::{has_only_remains, is_shard_empty, is_waiting_without_keys};
 use super::shard_failover;
 use crate::base::{ConfigEpoch, Epoch, Millis, NodeId, Slot};
 use crate::cluster::context::Context;
 use crate::cluster::frame::{Body, Header, HeartbeatKind, MessageFlags, NodeFlags};
 use crate::cluster::gossip::{Bus, failure, floors, lease_grant, send};
+use crate::cluster::io::OldData;
 use crate::cluster::ownership::slot_map::{self, Announce, ClaimEpoch};
 use crate::cluster::shard_bridge::{self, Bridge};
 use crate::cluster::succession::{Data, Objection, Occasion, may_lead};
@@ -119,6 +120,7 @@ impl Candidacy {
         let is_manual = manual.can_start();
         // If the durability guarantee is on, shard votes replace the check of the data.
         if !is_manual && cx.is_guarantee_off() && check_own_data(cx).is_err() {
+            save_queues(cx, primary);
             return false;
         }
         let may_be_leading =
@@ -314,6 +316,9 @@ fn primary_to_replace(cx: &Context, bridge: &Bridge, manual: &ManualFailover) ->
 /// Checks that this replica's data may replace its primary's, if that fails.
 pub fn check_own_data(cx: &Context) -> Result<(), Objection> {
     let primary = cx.table.primary_of(cx.table.me());
+    if has_only_remains(cx, cx.table.me(), primary) {
+        return Ok(());
+    }
     let floor = floors::in_force(cx, primary);
     // Except in a cache, any data is better than less of it, however old it is.
     let has_more = !cx.settings.deployment.enforces_floor()
@@ -321,6 +326,19 @@ pub fn check_own_data(cx: &Context) -> Result<(), Objection> {
         && (floor.is_some() || cx.dataset.had_keys || cx.dataset.has_synced());
     let is_too_old = cx.data_too_old_for() > Millis::ZERO && !has_more;
     may_lead(Data { is_too_old, ..cx.own_data() }, Occasion::Failure(floor))
+}
+
+/// Deletes this replica's outdated keys, if its queues would otherwise be lost to a primary that
+/// has restarted empty.
+fn save_queues(cx: &mut Context, primary: NodeId) {
+    let is_due = cx.dataset.has_stranded_queues
+        && cx.settings.deployment.drops_outdated_keys()
+        && cx.table.get(primary).is_some_and(|it| is_waiting_without_keys(cx, it))
+        && siblings(cx, primary).all(|it| floors::check_replica(cx, it).is_err());
+    if is_due {
+        cx.dataset.has_stranded_queues = false;
+        cx.replicate_from(primary, OldData::Outdated);
+    }
 }
 
 /// The election delay, which gives other candidates priority. It is recomputed at each step,

@@ -17,6 +17,9 @@
 //! their [`Contents`] in each header, and such replicas start no election. The primary's report
 //! ends with its wait, which clears the FAIL flag on the other nodes.
 //!
+//! A cache's replica that is too far behind for an election deletes its keys except its queues, and
+//! may then take over. The empty primary would otherwise replace those too.
+//!
 //! A primary that is still loading does not serve either. If it has an eligible replica, it stays
 //! silent on the bus. A load that exceeds the node timeout thus triggers a failover, and a quick
 //! restart does not.
@@ -35,6 +38,8 @@ use crate::cluster::topology::{KnownFloor, Node, NodeTable, ReportedReplid};
 const ANNOUNCE_EVERY: Millis = Millis(1000);
 /// The minimum default wait for a takeover: enough for an election among several replicas.
 const WAIT_MIN: Millis = Millis(5000);
+/// A cache's wait for a replica that is marked as failing. One that runs answers well within it.
+const CACHE_WAIT_FOR_FAILING: Millis = Millis(500);
 
 /// Whether this primary, after a restart, is waiting for a replica to take over.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -82,7 +87,8 @@ impl TakeoverWait {
     /// Handles the end of loading. `slots` are the slots that contain keys.
     pub fn on_loaded(&mut self, cx: &mut Context, bus: &mut Bus, slots: &SlotSet) {
         let is_loading = matches!(self, TakeoverWait::Loading { .. });
-        let may_wait = self.is_waiting(cx) && (self.is_silent() || (is_loading && is_patient(cx)));
+        let may_wait =
+            self.is_waiting(cx) && (self.is_silent() || (is_loading && !has_guarantee(cx)));
         let file = cx.dataset.stream.history.and_then(|history| history.fork);
         if may_wait && (slots.is_empty() || cx.settings.deployment.prefers_miss_to_wait()) {
             let wait_ms = takeover_timeout(cx).0;
@@ -224,7 +230,8 @@ fn awaited_replicas(
     since: Millis,
     failing: NodeFlags,
 ) -> impl Iterator<Item = &Node> {
-    let may_return = is_patient(cx) && cx.now.since(since) < WAIT_MIN;
+    let wait = if is_patient(cx) { WAIT_MIN } else { CACHE_WAIT_FOR_FAILING };
+    let may_return = !has_guarantee(cx) && cx.now.since(since) < wait;
     candidates(&cx.table).filter(move |it| may_return || !it.has(failing) || is_heard(cx, it))
 }
 
@@ -285,6 +292,16 @@ fn is_empty_cache(cx: &Context, replica: &Node) -> bool {
     cx.settings.deployment.prefers_miss_to_wait()
         && replica.gossip.has_sent_heartbeat
         && replica.gossip.replication_offset == 0
+        && replica.gossip.contents != Contents::Functions
+}
+
+/// Whether a cache's replica has no keys except queues, and its primary has even less. The replica
+/// may then lead whatever its offset, because it has no value that could be outdated.
+pub(super) fn has_only_remains(cx: &Context, replica: &Node, primary: &Node) -> bool {
+    cx.settings.deployment.drops_outdated_keys()
+        && replica.gossip.contents == Contents::Functions
+        && primary.gossip.contents == Contents::Nothing
+        && (primary.is_me() || is_waiting_without_keys(cx, primary))
 }
 
 fn takeover_timeout(cx: &Context) -> Millis {

@@ -9,7 +9,7 @@ use tracing::{debug, info};
 
 use super::KEY;
 use super::lease::Lease;
-use super::restarted_primary::TakeoverWait;
+use super::restarted_primary::{TakeoverWait, has_only_remains};
 use crate::base::{ConfigEpoch, NodeId};
 use crate::cluster::context::Context;
 use crate::cluster::frame::{Body, Header, MessageFlags};
@@ -97,7 +97,7 @@ pub fn check_vote_request(
     if !failure::needs_failover(cx, primary) && !forced && !steps_down {
         return Err(Refusal::PrimaryIsFine);
     }
-    if let Some(replica) = replica.filter(|_| !forced) {
+    if let Some(replica) = replica.filter(|it| !forced && !has_only_remains(cx, it, primary)) {
         floors::check_replica(cx, replica).map_err(Refusal::Data)?;
     }
     // A primary that has announced its own FAIL does not rely on a lease.

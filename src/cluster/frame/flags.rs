@@ -126,7 +126,7 @@ bitflags! {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Contents {
     Nothing,
-    /// Function libraries, but no keys.
+    /// Function libraries, or the queues that remain of outdated data, but no other keys.
     Functions,
     /// The node may have keys.
     Keys,

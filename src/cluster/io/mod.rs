@@ -58,6 +58,9 @@ pub enum Input {
     /// What the dataset contains. It is [`Contents::Keys`] while a load or a primary's stream may
     /// add keys. Sent after each change, before `Loaded` and before any later frame.
     Contents(Contents),
+    /// Whether this replica has lost its link, and has queues beside other keys. Sent after each
+    /// change.
+    StrandedQueues(bool),
     /// This replica has connected to that address, and asks whether its primary is the peer. If so,
     /// [`Action::PrimaryConfirmed`] follows, unless another request comes first.
     ConfirmPrimary(ExpectedPrimary),
@@ -150,8 +153,10 @@ pub enum OldData {
     SameShard,
     /// It is of another shard. The node serves it until the full sync replaces it.
     OtherShard,
-    /// Its keys are outdated or may have been given up, so the node deletes them at once.
+    /// It is of another shard, which may have given it up, so the node deletes it at once.
     Obsolete,
+    /// It is of that primary's shard, but too old. The node deletes all keys except its queues.
+    Outdated,
 }
 
 /// The node that a replica expects at the address that it has connected to.

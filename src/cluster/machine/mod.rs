@@ -177,6 +177,7 @@ impl Machine {
             Input::Applying(duration) => busy::report(cx, bus, duration),
             Input::Syncing => busy::report_sync(cx, bus),
             Input::Stream(stream) => cx.dataset.stream = stream,
+            Input::StrandedQueues(has) => self.cx.dataset.has_stranded_queues = has,
             Input::Contents(contents) => {
                 cx.dataset.contents = contents;
                 self.wait.report_contents(cx, bus);

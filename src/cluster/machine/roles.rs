@@ -69,7 +69,7 @@ impl Machine {
         let is_outdated = self.cx.settings.deployment.drops_outdated_keys()
             && (self.is_below_floor() || self.cx.is_stream_stalled());
         if let Some(primary) = self.cx.table.me().primary.filter(|_| is_outdated) {
-            self.cx.replicate_from(primary, OldData::Obsolete);
+            self.cx.replicate_from(primary, OldData::Outdated);
         }
     }
 

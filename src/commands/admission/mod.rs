@@ -5,6 +5,7 @@
 //! serves the slots ([`routing`]), which is only stable under those locks, and whether the node's
 //! state allows the command ([`node_state`]).
 
+pub(super) mod backlog;
 pub mod confirmation;
 pub(super) mod limits;
 pub(super) mod node_state;

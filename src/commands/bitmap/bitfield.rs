@@ -211,7 +211,7 @@ fn write(cx: &mut Ctx<'_>, key: &Key<'_>, steps: &[Step]) -> CmdResult<Reply> {
     let len = cx.db.view_string(key)?.map_or(0, |value| value.len());
     let writing = steps.iter().filter(|step| step.writes());
     let needed = writing.map(Step::bytes_needed).max().unwrap_or(0);
-    cx.check_fits(needed)?;
+    let _room = cx.make_room(len, needed)?;
     let out = &mut *cx.out;
     out.array(steps.len());
     let changed = cx.db.edit_string(key, needed, |bytes| {

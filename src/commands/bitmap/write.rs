@@ -41,7 +41,7 @@ fn setbit(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     };
     let len = cx.db.view_string(&key)?.map_or(0, |value| value.len());
     let needed = offset / 8 + 1;
-    cx.check_fits(needed)?;
+    let _room = cx.make_room(len, needed)?;
     let was = cx.db.edit_string(&key, needed, |bytes| bits::set(bytes, offset, bit))?;
     if was != bit || needed > len {
         cx.changed(&key, Event::string("setbit"));
@@ -176,6 +176,7 @@ fn bitop(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         }
         return Ok(Reply::Int(0));
     }
+    let _room = cx.make_room_for(cx.client.db, &target, len)?;
     let result = combine(cx, operation, &mut sources, len)?;
     let argv: [&[u8]; 3] = [b"SET", target.bytes, &result];
     if operation.is_newer() {

@@ -107,7 +107,7 @@ fn take(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let size_max = size_max(cx.settings, 0).min(SMALL_VALUE.max(reply_max / 2));
     let entry = cx.db.peek(&key).ok_or(CmdError::NoSuchKey)?;
     let expiry = entry.expiry();
-    if !cx.settings.policy_of(cx.client.db).may_evict(expiry.is_some()) {
+    if !cx.server.may_evict(cx.settings, cx.client.db, entry) {
         return Err(NOT_EVICTABLE);
     }
     let mut size = entry.original_bytes();

@@ -184,8 +184,11 @@ impl Ctx<'_> {
         if !self.serves_gateway() || self.within != CallContext::TopLevel {
             return;
         }
-        let has_ttl = self.db.expiry_of(source).is_some();
-        let is_evictable = self.settings.policy_of(self.client.db).may_evict(has_ttl);
+        let (settings, db) = (self.settings, self.client.db);
+        let is_evictable = match self.db.peek(source) {
+            Some(entry) => self.server.may_evict(settings, db, entry),
+            None => settings.policy_of(db).may_evict(false),
+        };
         let reason =
             match self.allows_steps() && !self.settings.deployment().is_durable_when_sharded() {
                 true if is_evictable => return,

@@ -70,6 +70,8 @@ struct Options {
     fencing: Option<FencingStep>,
     /// The value is that of a RENAME in steps.
     is_renamed: bool,
+    /// The value is that of a slot migration.
+    is_migrated: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -230,7 +232,7 @@ fn restore_again(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     if !options.replace && cx.db.write(&key).is_some() && !has_same_value(cx, &key, ttl, payload) {
         return Err(CmdError::BusyKey);
     }
-    put(cx, key, ttl, payload, &options)
+    put(cx, key, ttl, payload, &Options { is_migrated: true, ..options })
 }
 
 /// Whether the key already has the value in `payload`.
@@ -302,6 +304,10 @@ fn put(
     let lru = history.unwrap_or_else(|| clock.fresh());
     let compressor = cx.server.keyspace.compressor();
     let entry = loaded.into_entry(key.bytes, expiry, lru);
+    // The key of a migration or a RENAME has left its source, or is about to.
+    if !options.is_migrated && !options.is_renamed {
+        cx.check_result(&key, entry.view().total_bytes())?;
+    }
     if let Some(len) = entry.view().compressible_len(compressor) {
         compressor.note_loaded(len);
         cx.client.restores = !cx.client.is_trusted();

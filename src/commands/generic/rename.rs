@@ -138,7 +138,8 @@ fn copy(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     }
     cx.db.bind(db, &mut to);
     // Record the access first, because the copy inherits the LRU/LFU metadata.
-    cx.db.read(&from);
+    let bytes = cx.db.read(&from).map_or(0, |entry| entry.total_bytes());
+    let _room = cx.make_room_for(db, &to, bytes)?;
     let Some(entry) = cx.db.copy_entry(&from, &to) else {
         return Ok(Reply::Flag(false));
     };
@@ -189,9 +190,11 @@ fn move_key(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         return Err(SAME_OBJECT);
     }
     let there = cx.db.key_in(db, key.bytes);
-    if cx.db.write(&key).is_none() {
+    let Some(bytes) = cx.db.write(&key).map(|entry| entry.total_bytes()) else {
         return Ok(Reply::Flag(false));
-    }
+    };
+    cx.check_fits_database(db, bytes)?;
+    cx.check_addition(db, bytes as u64)?;
     if cx.db.exists(&there) {
         if !replace {
             return Ok(Reply::Flag(false));

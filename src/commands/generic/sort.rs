@@ -403,6 +403,7 @@ fn store(
     let key = cx.db.key(destination);
     let len = list.len();
     if len > 0 {
+        cx.check_result(&key, list.heap_bytes()).inspect_err(|_| cx.effects.rewritten = None)?;
         cx.db.put_collection(&key, list);
         cx.changed_by(&key, Event::list("sortstore"), len);
     } else if cx.db.clear(&key) {

@@ -304,7 +304,7 @@ impl<'a> Request<'a> {
                 }
             }
         }
-        let reply = store::put(cx, target, result.into_zset(&limits), event, true);
+        let reply = store::put(cx, target, result.into_zset(&limits), event, true)?;
         if is_newer {
             propagate(cx, target, &members);
         }

@@ -4,7 +4,7 @@ use crate::base::LongDouble;
 use crate::commands::{Args, Command, Ctx, Reply};
 use crate::spec::{
     Arg, ArgKind, Arity, CmdError, CmdResult, CommandSpec, Event, Flags, Group, KeyFlags, KeySpec,
-    Plan,
+    Plan, Properties,
 };
 use crate::types::ValueRef;
 
@@ -24,6 +24,7 @@ pub const HINCRBY: Command = Command::new(
         keys: &[KeySpec::one(1, KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::UPDATE))],
         args: &[Arg::key("key"), Arg::string("field"), Arg::int("increment")],
         plan: Plan::Batch,
+        properties: Properties::UPDATES_ELEMENTS,
         ..CommandSpec::BASE
     },
     hincrby,
@@ -60,6 +61,7 @@ pub const HINCRBYFLOAT: Command = Command::new(
         keys: &[KeySpec::one(1, KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::UPDATE))],
         args: &[Arg::key("key"), Arg::string("field"), Arg::new("increment", ArgKind::Double)],
         plan: Plan::Batch,
+        properties: Properties::UPDATES_ELEMENTS,
         ..CommandSpec::BASE
     },
     hincrbyfloat,

@@ -4,6 +4,7 @@ use super::{position, removed, window};
 use crate::commands::{Args, Command, Ctx, Reply};
 use crate::spec::{
     Arg, Arity, CmdError, CmdResult, CommandSpec, Event, Flags, Group, KeyFlags, KeySpec, Plan,
+    Properties,
 };
 use crate::types::{Collection, End, List};
 
@@ -20,6 +21,7 @@ pub const LSET: Command = Command::new(
         keys: &[KeySpec::one(1, KeyFlags::RW.union(KeyFlags::UPDATE))],
         args: &[Arg::key("key"), Arg::int("index"), Arg::string("element")],
         plan: Plan::Batch,
+        properties: Properties::UPDATES_ELEMENTS,
         ..CommandSpec::BASE
     },
     lset,

@@ -4,6 +4,7 @@ use super::pushed;
 use crate::commands::{Args, Command, Ctx, Reply};
 use crate::spec::{
     Arg, Arity, CmdError, CmdResult, CommandSpec, Event, Flags, Group, KeyFlags, KeySpec, Plan,
+    Properties,
 };
 use crate::types::{Collection, End, List, Needle};
 
@@ -17,6 +18,7 @@ const PUSH: CommandSpec = CommandSpec {
     keys: &[KeySpec::one(1, KeyFlags::RW.union(KeyFlags::INSERT))],
     args: &[Arg::key("key"), Arg::string("element").multiple()],
     plan: Plan::Batch,
+    properties: Properties::PUSHES,
     ..CommandSpec::BASE
 };
 
@@ -125,6 +127,7 @@ pub const LINSERT: Command = Command::new(
             Arg::string("element"),
         ],
         plan: Plan::ByData,
+        properties: Properties::PUSHES,
         ..CommandSpec::BASE
     },
     linsert,

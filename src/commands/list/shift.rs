@@ -8,7 +8,7 @@ use crate::commands::{Args, Command, Ctx, Reply};
 use crate::keyspace::Key;
 use crate::spec::{
     Arg, ArgKind, Arity, CmdError, CmdResult, CommandSpec, Deprecated, Flags, Group, KeyFlags,
-    KeySpec, Plan,
+    KeySpec, Plan, Properties,
 };
 use crate::types::{Collection, End, Kind, List};
 
@@ -19,6 +19,7 @@ pub(super) const MOVE: CommandSpec = CommandSpec {
     flags: Flags::WRITE.union(Flags::DENY_OOM),
     keys: &[KeySpec::one(1, TAKEN), KeySpec::one(2, KeyFlags::RW.union(KeyFlags::INSERT))],
     plan: Plan::Batch,
+    properties: Properties::MOVES_ELEMENTS,
     ..CommandSpec::BASE
 };
 

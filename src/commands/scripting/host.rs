@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use super::class::may_be_optimistic;
 use super::sharding::note_page;
 use crate::base::{Millis, Slot, SlotSet};
-use crate::commands::admission::{limits, node_state, routing};
+use crate::commands::admission::{backlog, limits, node_state, routing};
 use crate::commands::suspension::LateLockError;
 use crate::commands::{
     AdmissionChecks, Args, Ctx, NestedCommand, Observers, Registered, Requirements, gateway, keys,
@@ -41,6 +41,7 @@ pub struct Run<'r, 'a> {
     wrote: bool,
     /// It is a [deleting script](super::stepwise), so it stores nothing.
     only_deletes: bool,
+    limits: limits::ScriptLimits,
     /// In a cluster, the slot that all its keys must hash to.
     slot: Option<Slot>,
     /// In a cluster, the slot of its declared keys.
@@ -123,6 +124,7 @@ impl<'r, 'a> Run<'r, 'a> {
             profile,
             wrote: false,
             only_deletes,
+            limits: limits::ScriptLimits::default(),
             slot,
             declared_slot: slot,
             propagation: PropagationTargets { file: true, replicas: true },
@@ -320,13 +322,11 @@ impl<'r, 'a> Run<'r, 'a> {
                     && !self.flags.intersects(ScriptFlags::ALLOW_OOM | ScriptFlags::NO_WRITES),
             );
             node_state::check_nested(self.cx, flags)?;
-            if !self.flags.contains(ScriptFlags::ALLOW_OOM) {
-                let call = (inner.command, inner.request);
-                limits::check_command(self.cx, self.cx.client.db, call, flags)?;
-                if flags.contains(Flags::WRITE) && !self.only_deletes {
-                    limits::check_first_write(self.cx)?;
-                }
-            }
+        }
+        let is_limited = self.cx.conditions.contains(Condition::NEAR_DATABASE_LIMIT);
+        if is_limited && inner.command.flags.contains(Flags::WRITE) && !self.only_deletes {
+            let may_refuse = !self.wrote && !self.flags.contains(ScriptFlags::ALLOW_OOM);
+            self.limits.check(self.cx, inner, may_refuse)?;
         }
         let leaves_database = self.cx.is_sharded()
             && (self.cx.client.db != self.db
@@ -428,7 +428,15 @@ impl<'r, 'a> Run<'r, 'a> {
         if self.began.is_none() {
             self.read_clock();
         }
+        let changes = self.cx.effects.changes;
         let result = inner.call(self.cx, &mut self.lap);
+        if self.cx.conditions.contains(Condition::NEAR_DATABASE_LIMIT)
+            && self.cx.effects.changes != changes
+            && backlog::takes_elements(inner.command)
+        {
+            self.limits.passes_backlog = true;
+            backlog::note_worker(self.cx, (inner.command, inner.request));
+        }
         self.cx.observers.set(Observers::LOGGED, is_logged);
         result.map(drop)
     }

@@ -226,6 +226,10 @@ fn swapdb(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let one = args.int32().map_err(|_| BAD_FIRST)?;
     let other = args.int32().map_err(|_| BAD_SECOND)?;
     let (one, other) = (cx.database(one)?, cx.database(other)?);
+    if one != other {
+        cx.check_swap(one, other)?;
+        cx.check_swap(other, one)?;
+    }
     cx.effects.changes += 1;
     if one == other {
         return Ok(Reply::Ok);

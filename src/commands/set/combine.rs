@@ -279,6 +279,7 @@ fn store(
     drop(sets);
     let len = result.len();
     if len > 0 {
+        cx.check_result(&destination, result.heap_bytes())?;
         cx.db.put_collection(&destination, result);
         cx.changed(&destination, Event::set(event));
     } else if cx.db.clear(&destination) {

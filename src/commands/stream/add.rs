@@ -12,6 +12,7 @@ use crate::commands::{Args, Command, Ctx, Reply};
 use crate::keyspace::Key;
 use crate::spec::{
     Arg, Arity, CmdError, CmdResult, CommandSpec, Event, Flags, Group, KeyFlags, KeySpec, Plan,
+    Properties,
 };
 use crate::types::packed::listpack;
 use crate::types::{Stream, StreamId};
@@ -60,6 +61,7 @@ pub const XADD: Command = Command::new(
         plan: Plan::Batch,
         differs: "With ACKED, it can remove an acknowledged entry while an older entry stays. Such \
                   a removal updates `max-deleted-entry-id`, as XDEL does.",
+        properties: Properties::PUSHES,
         ..CommandSpec::BASE
     },
     xadd,

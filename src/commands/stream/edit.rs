@@ -6,6 +6,7 @@ use super::{ids, is_replayed, read_counter};
 use crate::commands::{Args, Command, Ctx, Reply};
 use crate::spec::{
     Arg, Arity, CmdError, CmdResult, CommandSpec, Event, Flags, Group, KeyFlags, KeySpec, Plan,
+    Properties,
 };
 use crate::types::{Collection, Stream, StreamId};
 
@@ -82,6 +83,7 @@ pub const XSETID: Command = Command::new(
         ],
         history: &[("7.0.0", "Added the `entries_added` and `max_deleted_entry_id` arguments.")],
         plan: Plan::Batch,
+        properties: Properties::UPDATES_ELEMENTS,
         ..CommandSpec::BASE
     },
     xsetid,

@@ -6,7 +6,7 @@ use crate::commands::{Args, Command, Ctx, Reply, help};
 use crate::keyspace::Key;
 use crate::spec::{
     Arg, Arity, Categories, CmdError, CmdResult, CommandSpec, Event, Flags, Group, KeyFlags,
-    KeySpec, Plan,
+    KeySpec, Plan, Properties,
 };
 use crate::types::{Stream, StreamId, stream};
 
@@ -138,6 +138,7 @@ pub const XGROUP_CREATE: Command = Command::new(
         ],
         history: &[("7.0.0", "Added the `entries_read` named argument.")],
         plan: Plan::Batch,
+        properties: Properties::UPDATES_ELEMENTS,
         ..CommandSpec::BASE
     },
     xgroup_create,
@@ -265,6 +266,7 @@ pub const XGROUP_CREATECONSUMER: Command = Command::new(
         keys: &[KeySpec::one(2, KeyFlags::RW.union(KeyFlags::INSERT))],
         args: CONSUMER_ARGS,
         plan: Plan::Batch,
+        properties: Properties::UPDATES_ELEMENTS,
         ..CommandSpec::BASE
     },
     xgroup_createconsumer,

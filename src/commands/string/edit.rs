@@ -37,6 +37,7 @@ fn append(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         }
         Some(len) => {
             check_len(cx, len, tail.len())?;
+            let _room = cx.make_room(len, len + tail.len())?;
             cx.db.append(&key, tail)?
         }
     };
@@ -75,6 +76,7 @@ fn setrange(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
         return Ok(Reply::Int(len as i64));
     }
     check_len(cx, offset, part.len())?;
+    let _room = cx.make_room(len, offset + part.len())?;
     let len = cx.db.set_range(&key, offset, part)?;
     cx.changed(&key, Event::string("setrange"));
     Ok(Reply::Int(len as i64))

@@ -81,7 +81,7 @@ fn new_value<'a>((bytes, block): (&'a [u8], Option<&'a Arc<Vec<u8>>>)) -> NewStr
 /// If a string of `len + more` bytes would be too long.
 pub fn check_len(cx: &Ctx<'_>, len: usize, more: usize) -> CmdResult<()> {
     match len.checked_add(more) {
-        Some(sum) if sum as u64 <= cx.string_len_max() => cx.check_fits(sum),
+        Some(sum) if sum as u64 <= cx.string_len_max() => Ok(()),
         _ => Err(CmdError::StringTooLong),
     }
 }

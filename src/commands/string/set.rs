@@ -247,6 +247,7 @@ pub const SETEX: Command = Command::new(
         keys: &[KeySpec::one(1, KeyFlags::OW.union(KeyFlags::UPDATE))],
         args: &[Arg::key("key"), Arg::int("seconds"), Arg::string("value")],
         plan: Plan::Batch,
+        properties: Properties::SETS_TTL,
         ..CommandSpec::BASE
     },
     setex,
@@ -268,6 +269,7 @@ pub const PSETEX: Command = Command::new(
         keys: &[KeySpec::one(1, KeyFlags::OW.union(KeyFlags::UPDATE))],
         args: &[Arg::key("key"), Arg::int("milliseconds"), Arg::string("value")],
         plan: Plan::Batch,
+        properties: Properties::SETS_TTL,
         ..CommandSpec::BASE
     },
     psetex,

@@ -7,7 +7,7 @@ use crate::commands::{Args, Command, Ctx, Reply};
 use crate::keyspace::{CollectionMut, Key};
 use crate::spec::{
     Arg, ArgKind, Arity, CmdError, CmdResult, CommandSpec, Event, Flags, Group, KeyFlags, KeySpec,
-    Plan,
+    Plan, Properties,
 };
 use crate::types::Zset;
 
@@ -216,6 +216,7 @@ pub const ZINCRBY: Command = Command::new(
         keys: &[KeySpec::one(1, KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::UPDATE))],
         args: &[Arg::key("key"), Arg::int("increment"), Arg::string("member")],
         plan: Plan::Batch,
+        properties: Properties::UPDATES_ELEMENTS,
         ..CommandSpec::BASE
     },
     zincrby,

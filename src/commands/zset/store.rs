@@ -22,15 +22,25 @@ const STORE: &[KeySpec] = &[
 
 /// Stores a sorted set at `target`, or deletes that key if the set is empty, and replies with the
 /// member count. It counts as one change, or as one per member if `each` is set.
-pub fn put(cx: &mut Ctx<'_>, target: &Key<'_>, zset: Zset, event: Event, each: bool) -> Reply {
+///
+/// # Errors
+/// OOM.
+pub fn put(
+    cx: &mut Ctx<'_>,
+    target: &Key<'_>,
+    zset: Zset,
+    event: Event,
+    each: bool,
+) -> CmdResult<Reply> {
     let len = zset.len();
     if len > 0 {
+        cx.check_result(target, zset.heap_bytes())?;
         cx.db.put_collection(target, zset);
         cx.changed_by(target, event, if each { len } else { 1 });
     } else if cx.db.clear(target) {
         cx.changed(target, Event::DEL);
     }
-    Reply::Int(len as i64)
+    Ok(Reply::Int(len as i64))
 }
 
 fn store(
@@ -51,7 +61,7 @@ fn store(
         true => elements.into_zset(&limits),
         false => elements.into_big(&limits).expect("the members are distinct"),
     };
-    Ok(put(cx, &target, zset, event, false))
+    put(cx, &target, zset, event, false)
 }
 
 /// The shared declaration of the following commands.

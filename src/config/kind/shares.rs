@@ -6,9 +6,8 @@ use std::sync::Arc;
 
 use super::{Choices, Kind, Source, ValueError, choices};
 
-/// The most that the protected limits and the reserves may total, so that the rest of the memory
-/// can always be freed by eviction.
-const PROMISED_MAX: Portion = Portion(750);
+/// The most that the reserves may total, so that other databases can use the rest of the memory.
+const RESERVED_MAX: Portion = Portion(750);
 
 /// A part of `maxmemory`, in tenths of a percent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -44,10 +43,24 @@ impl fmt::Display for Portion {
 }
 
 choices! {
-    /// The way in which a database narrows `maxmemory-policy`.
+    /// The way in which a database departs from `maxmemory-policy`.
     pub enum DatabasePolicy {
         NoEviction = "noeviction",
         Volatile = "volatile",
+        AllKeys = "allkeys",
+    }
+}
+
+impl DatabasePolicy {
+    /// Whether a database's policy, if it has one, lets a key with or without a TTL be evicted.
+    #[inline]
+    #[must_use]
+    pub const fn lets_evict(policy: Option<DatabasePolicy>, has_ttl: bool) -> bool {
+        match policy {
+            None | Some(DatabasePolicy::AllKeys) => true,
+            Some(DatabasePolicy::Volatile) => has_ttl,
+            Some(DatabasePolicy::NoEviction) => false,
+        }
     }
 }
 
@@ -60,11 +73,6 @@ pub struct Share {
 }
 
 impl Share {
-    /// The part of the memory that other databases cannot take back from this one.
-    fn promised(self) -> Portion {
-        self.policy.and(self.limit).or(self.reserve).unwrap_or_default()
-    }
-
     fn set(&mut self, name: &str, value: &str) -> Result<(), String> {
         let portion = || {
             Portion::parse(value).ok_or_else(|| {
@@ -75,9 +83,10 @@ impl Share {
             "reserve" => self.reserve = Some(portion()?),
             "limit" => self.limit = Some(portion()?),
             "policy" => {
-                let known = [DatabasePolicy::NoEviction, DatabasePolicy::Volatile];
-                let policy = known.into_iter().find(|policy| policy.keyword() == value);
-                let unknown = || format!("policy must be noeviction or volatile: '{value}'");
+                let known = DatabasePolicy::KEYWORDS.iter().find(|(keyword, _)| *keyword == value);
+                let policy = known.map(|(_, policy)| *policy);
+                let unknown =
+                    || format!("policy must be noeviction, volatile or allkeys: '{value}'");
                 self.policy = Some(policy.ok_or_else(unknown)?);
             }
             _ => return Err(format!("'{name}' is not one of reserve, limit and policy")),
@@ -86,10 +95,9 @@ impl Share {
     }
 
     fn contradiction(self) -> Option<&'static str> {
-        match (self.policy, self.reserve, self.limit) {
-            (Some(_), _, None) => Some("needs a limit beside its policy, such as limit=20%"),
-            (_, _, Some(Portion(0))) => Some("has a limit of 0%, so it could store nothing"),
-            (_, Some(reserve), Some(limit)) if reserve > limit => {
+        match (self.reserve, self.limit) {
+            (_, Some(Portion(0))) => Some("has a limit of 0%, so it could store nothing"),
+            (Some(reserve), Some(limit)) if reserve > limit => {
                 Some("has a reserve above its limit")
             }
             _ => None,
@@ -129,10 +137,10 @@ impl Shares {
         (0..=u8::MAX).zip(self.0.iter().copied()).filter(|(_, share)| *share != Share::default())
     }
 
-    /// The sum of the limits of the databases with a policy, and of the other databases' reserves.
+    /// The sum of the reserves.
     #[must_use]
-    pub fn promised(&self) -> Portion {
-        Portion(self.0.iter().map(|share| share.promised().0).sum())
+    pub fn reserved(&self) -> Portion {
+        Portion(self.0.iter().filter_map(|share| Some(share.reserve?.0)).sum())
     }
 
     /// Checks the options against each other. A file needs this after its last line, because a
@@ -142,11 +150,10 @@ impl Shares {
     /// The first contradiction.
     pub fn check(&self) -> Result<(), String> {
         let mut found = self.iter().filter_map(|(db, share)| Some((db, share.contradiction()?)));
-        match (found.next(), self.promised()) {
+        match (found.next(), self.reserved()) {
             (Some((db, contradiction)), _) => Err(format!("database {db} {contradiction}")),
-            (None, promised) if promised > PROMISED_MAX => Err(format!(
-                "the reserves, and the limits of the databases with a policy, total {promised}, \
-                 but at most {PROMISED_MAX} may be kept from eviction"
+            (None, reserved) if reserved > RESERVED_MAX => Err(format!(
+                "the reserves total {reserved}, but at most {RESERVED_MAX} may be reserved"
             )),
             _ => Ok(()),
         }
@@ -269,7 +276,8 @@ mod tests {
             "0 limit=100%",
             "0 limit=0.1%",
             "0 reserve=20% limit=20%",
-            "0 policy=volatile reserve=1% limit=45% 1-3 reserve=10% limit=90%",
+            "0 policy=volatile reserve=45% 1-3 reserve=10% limit=90%",
+            "0-3 policy=noeviction limit=20% 4 policy=allkeys",
         ];
         texts.iter().for_each(|text| assert_eq!(shown(text), *text));
     }
@@ -289,10 +297,9 @@ mod tests {
             ("0 limit=1.25%", "must be a percentage"),
             ("0 limit=-1%", "must be a percentage"),
             ("0 limit=0%", "could store nothing"),
-            ("0 policy=allkeys-lru limit=1%", "noeviction or volatile"),
-            ("7 policy=noeviction", "database 7 needs a limit"),
+            ("0 policy=allkeys-lru limit=1%", "volatile or allkeys"),
             ("0 reserve=20.1% limit=20%", "a reserve above its limit"),
-            ("0 policy=volatile limit=45.1% 1-3 reserve=10%", "total 75.1%"),
+            ("0 reserve=45.1% 1-3 reserve=10%", "total 75.1%"),
             ("0-255 reserve=100%", "total 25600%"),
         ];
         for (text, cause) in cases {
@@ -305,7 +312,7 @@ mod tests {
         let read = |earlier: &Shares, line: &str| {
             Clauses.read(&[line.as_bytes()], earlier, Source::LaterLine).unwrap()
         };
-        let first = read(&Shares::default(), "0 policy=noeviction");
+        let first = read(&Shares::default(), "0 policy=noeviction limit=0%");
         assert!(first.check().is_err());
         let both = read(&first, "0 limit=20%");
         assert_eq!(both.check(), Ok(()));

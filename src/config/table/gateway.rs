@@ -27,7 +27,12 @@ macro_rules! gateway {
             ///
             /// With zero, the gateway behaves like one server that restarts: requests wait for
             /// `gateway-timeout`, and a write with an unknown outcome closes its connection.
-            gateway_outage_timeout: Millis = Millis::ZERO, Int(0..=i64::MAX),
+            ///
+            /// `""`, which `profile cache` sets and CONFIG GET returns as 500, means half a second.
+            /// But a request then waits for three node timeouts if the cluster has a single shard,
+            /// if its database has `policy=noeviction` or `volatile`, or if its key is a queue's.
+            gateway_outage_timeout: Option<Millis> = Some(Millis::ZERO),
+                OptionalInt(Int(0..=i64::MAX), Settings::CACHE_OUTAGE_TIMEOUT),
                 AtRuntime + OURS + SHARED;
 
             /// Lets a gateway client's transaction without WATCH have keys of several slots. Each
@@ -60,6 +65,8 @@ macro_rules! gateway {
 pub(super) use gateway;
 
 impl Settings {
+    pub const CACHE_OUTAGE_TIMEOUT: Millis = Millis(500);
+
     #[must_use]
     pub fn has_gateway(&self) -> bool {
         self.gateway_port != 0 || self.gateway_tls_port != 0
@@ -69,7 +76,7 @@ impl Settings {
     /// its shard.
     #[must_use]
     pub fn contains_outages(&self) -> bool {
-        self.gateway_outage_timeout != Millis::ZERO
+        self.gateway_outage_timeout != Some(Millis::ZERO)
     }
 
     /// Whether this node grants or requests read leases.
@@ -97,10 +104,20 @@ impl Settings {
     /// The effective value of `gateway-outage-timeout`.
     #[must_use]
     pub fn outage_timeout(&self) -> Millis {
-        match self.gateway_outage_timeout {
+        match self.gateway_outage_timeout.unwrap_or(Self::CACHE_OUTAGE_TIMEOUT) {
             Millis::ZERO => self.gateway_timeout,
             timeout => timeout.min(self.gateway_timeout),
         }
+    }
+
+    /// The time from the start of an outage for which a request waits if it should outlast an
+    /// ordinary failover. `None` if the user has set `gateway-outage-timeout`.
+    #[must_use]
+    pub fn failover_wait(&self) -> Option<Millis> {
+        const NODE_TIMEOUTS: u64 = 3;
+        let wait = Millis(self.cluster_node_timeout.0.saturating_mul(NODE_TIMEOUTS));
+        let wait = wait.max(Self::CACHE_OUTAGE_TIMEOUT).min(self.gateway_timeout);
+        self.gateway_outage_timeout.is_none().then_some(wait)
     }
 
     /// Whether both settings have the same values of `cluster-secret` and its alternate.

@@ -51,7 +51,7 @@ impl MaxmemoryPolicy {
     pub const fn narrowed(self, own: Option<DatabasePolicy>) -> MaxmemoryPolicy {
         use MaxmemoryPolicy as Policy;
         match (own, self) {
-            (None, _) => self,
+            (None | Some(DatabasePolicy::AllKeys), _) => self,
             (Some(DatabasePolicy::NoEviction), _) => Policy::NoEviction,
             (_, Policy::AllkeysLru) => Policy::VolatileLru,
             (_, Policy::AllkeysLfu) => Policy::VolatileLfu,
@@ -114,18 +114,17 @@ macro_rules! memory {
             /// which keys are reused, and evicts those with the fewest expected hits per byte.
             /// `noeviction` rejects writes.
             ///
-            /// Under an `adaptive` policy, a database that uses less than a tenth of `maxmemory`
-            /// loses no key to other databases, while such databases total at most a quarter.
+            /// The `adaptive` policies never evict a job queue, and spare small databases.
             maxmemory_policy: MaxmemoryPolicy = MaxmemoryPolicy::NoEviction, Choice, AtRuntime;
 
             /// A reserve, a limit or an own policy for databases, such as
-            /// `0 policy=noeviction limit=20% 2-15 limit=40%`. Amounts are percentages of each
+            /// `0 policy=noeviction 2-15 limit=40%`. Amounts are percentages of each
             /// node's `maxmemory`. The lines of a file accumulate, and CONFIG SET replaces them.
             ///
             /// Below its `reserve`, a database loses keys only if no other has any to lose. A write
             /// above the `limit` evicts the database's own keys, or gets OOM. `policy=noeviction`
-            /// protects all its keys, and `policy=volatile` those without a TTL. A policy needs a
-            /// limit. Those limits and the other databases' reserves may total 75%.
+            /// keeps all its keys, `policy=volatile` those without a TTL, and `policy=allkeys` not
+            /// even its queues. The reserves may total 75%.
             maxmemory_databases: Shares = Shares::default(), Clauses, AtRuntime + OURS;
 
             /// How many keys are sampled to choose one for eviction. More samples are more accurate

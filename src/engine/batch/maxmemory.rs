@@ -9,8 +9,8 @@ use crate::engine::plan::{Batch, Step};
 use crate::engine::stage::WorkerRefs;
 use crate::resp::Encoder;
 use crate::spec::Flags;
-use crate::state::Client;
 use crate::state::conditions::Condition;
+use crate::state::{Client, ClientFlags};
 
 /// The growth estimate omits longer arguments, which already count toward `maxmemory` as input
 /// buffers.
@@ -64,6 +64,7 @@ impl Batch<'_> {
         if client.is_trusted() {
             return None;
         }
+        let mut may_be_refused = false;
         if settings.maxmemory > 0 && self.may_write() {
             let bytes = self.request_bytes();
             if server.can_never_fit(bytes as usize, settings.maxmemory)
@@ -76,13 +77,17 @@ impl Batch<'_> {
                 && (self.may_leave_database(client)
                     || exceeded_limit(client.db, bytes, refs).is_some())
             {
-                self.enforce_database_limits(client, driver, refs);
+                may_be_refused = !self.enforce_database_limits(client, driver, refs);
+            }
+            if driver.kept.is_near_bound(&server.keyspace, settings, bytes) {
+                refs.conditions |= Condition::NEAR_DATABASE_LIMIT;
             }
         }
         let turn = EvictionContext { server, settings, lane, clock, rng: refs.rng };
         let mut wanted = None;
         let room = driver.evict_for(turn, |bytes_max| {
-            wanted = self.growth();
+            // A request that its database refuses must cost other databases no key.
+            wanted = if may_be_refused { Some(0) } else { self.growth() };
             if wanted.is_some_and(|bytes| bytes > bytes_max) {
                 self.shorten();
                 wanted = self.growth();
@@ -102,32 +107,34 @@ impl Batch<'_> {
     }
 
     /// Evicts keys of the batch's databases until it fits their limits. If it may not fit, the
-    /// admission checks decide for each command.
+    /// admission checks decide for each command. Returns whether it fits the client's database.
     #[cold]
     fn enforce_database_limits(
         &mut self,
         client: &Client,
         driver: &mut EvictionDriver,
         refs: &mut WorkerRefs<'_>,
-    ) {
+    ) -> bool {
         let WorkerRefs { server, settings, .. } = *refs;
         if client.carries_dataset() || !eviction::may_evict(server, settings) {
-            return;
+            return true;
         }
         if self.hides_its_databases(client) {
             refs.conditions |= Condition::NEAR_DATABASE_LIMIT;
         }
-        self.enforce_limit_of(client.db, driver, refs);
+        let fits = self.enforce_limit_of(client.db, driver, refs);
         let others = self.needs.places.iter().map(|it| it.db).filter(|db| *db != client.db);
         let mut others: SmallVec<u8, 8> = others.collect();
         others.dedup();
-        others.into_iter().for_each(|db| self.enforce_limit_of(db, driver, refs));
+        others.into_iter().for_each(|db| _ = self.enforce_limit_of(db, driver, refs));
+        fits
     }
 
-    /// Whether the plan does not show which databases the batch selects.
+    /// Whether the plan does not show which databases the batch selects, or how much its
+    /// transaction has queued for them.
     #[inline]
     fn hides_its_databases(&self, client: &Client) -> bool {
-        self.needs.suspends || self.needs.exclusive || client.transaction.db.is_some()
+        self.needs.suspends || self.needs.exclusive || client.flags.contains(ClientFlags::MULTI)
     }
 
     /// Whether the batch may write to a database other than the client's.
@@ -136,17 +143,24 @@ impl Batch<'_> {
         self.hides_its_databases(client) || !self.needs.places.is_empty()
     }
 
-    fn enforce_limit_of(&mut self, db: u8, driver: &mut EvictionDriver, refs: &mut WorkerRefs<'_>) {
-        let Some(limit) = exceeded_limit(db, self.request_bytes(), refs) else { return };
+    fn enforce_limit_of(
+        &mut self,
+        db: u8,
+        driver: &mut EvictionDriver,
+        refs: &mut WorkerRefs<'_>,
+    ) -> bool {
+        let Some(limit) = exceeded_limit(db, self.request_bytes(), refs) else { return true };
         let WorkerRefs { lane, server, settings, clock, .. } = *refs;
         if self.request_bytes() > BATCH_NEAR_LIMIT_MAX.min(limit / 2) {
             self.shorten();
         }
         let turn = EvictionContext { server, settings, lane, clock, rng: refs.rng };
-        if !driver.evict_within_limit(turn, (db, limit), self.request_bytes()) {
+        let fits = driver.evict_within_limit(turn, (db, limit), self.request_bytes());
+        if !fits {
             self.shorten();
             refs.conditions |= Condition::NEAR_DATABASE_LIMIT;
         }
+        fits
     }
 
     /// The whole size of the requests that may allocate. A script may store its arguments.

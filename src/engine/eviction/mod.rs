@@ -8,13 +8,15 @@
 //! Writers that outpace eviction ignore that bound: see [`EvictionDriver::ceiling`].
 
 mod allowance;
+mod kept;
 mod limits;
 mod sink;
 
 use std::time::{Duration, Instant};
 
 pub(super) use allowance::Allowance;
-use sink::{Sink, warn_of_evicted_queue};
+use kept::KeptWatch;
+use sink::{Sink, warn_of_possible_job};
 
 use super::Clock;
 use crate::base::{Millis, Rng};
@@ -60,6 +62,8 @@ const OVERTIME_KEYS_MAX: usize = 256 * 1024;
 const STRIDE: usize = 16;
 /// The number of unsuccessful searches for a victim that ends a round.
 const MISSES_MAX: usize = 8;
+/// The same while writers outpace eviction. A million jobs can hide a few large values.
+const URGENT_MISSES_MAX: usize = 512;
 /// The duration of one eviction round on the background thread.
 const BACKGROUND_ROUND: Duration = Duration::from_millis(25);
 
@@ -83,6 +87,7 @@ pub struct EvictionDriver {
     evictor: Evictor,
     /// The state of the evictions within one database, whose candidates differ from the node's.
     database_evictor: Evictor,
+    pub(super) kept: KeptWatch,
     /// The deletions whose slots are still locked.
     journal: Journal,
     /// The limit that this thread last enforced, or zero.
@@ -289,7 +294,7 @@ impl EvictionDriver {
         let garbage = server.garbage.hold();
         let stats = server.stats.worker(turn.lane);
         let mut sink =
-            Sink { server, settings, stats, journal, garbage, count: 0, evicted_queue: None };
+            Sink { server, settings, stats, journal, garbage, count: 0, beside_queue: None };
         let evictor = if only.is_some() { &mut self.database_evictor } else { &mut self.evictor };
         evictor.share(settings, only);
         let mut misses = 0;
@@ -307,14 +312,15 @@ impl EvictionDriver {
             }
             let is_checked = sink.count / STRIDE > before / STRIDE || misses > 0;
             let may_stop = is_checked && (sink.count >= OVERTIME_KEYS_MAX || !is_urgent());
-            if misses == MISSES_MAX || (may_stop && turn.clock.read() >= until) {
+            let gives_up = misses >= MISSES_MAX && (misses >= URGENT_MISSES_MAX || !is_urgent());
+            if gives_up || (may_stop && turn.clock.read() >= until) {
                 break RoundOutcome::OutOfTime;
             }
         };
         drop(guard);
-        let Sink { garbage, evicted_queue, .. } = sink;
-        if let Some(db) = evicted_queue {
-            warn_of_evicted_queue(server, db, super::monotonic_millis());
+        let Sink { garbage, beside_queue, .. } = sink;
+        if let Some(db) = beside_queue {
+            warn_of_possible_job(server, db, super::monotonic_millis());
         }
         // Without lazy eviction, this thread frees the large values: the memory is needed now.
         if settings.lazyfree_lazy_eviction {

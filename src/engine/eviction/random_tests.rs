@@ -1,6 +1,6 @@
 //! Random commands in six databases that share a full node, checked against four invariants:
 //!
-//! 1. A database's counted bytes are the sum over its slots.
+//! 1. A database's counted bytes are the sum over its slots, and so are its categories'.
 //! 2. A database loses no key that its policy protects.
 //! 3. A spared database loses no key to others while an exposed one has keys.
 //! 4. One database's limit never refuses another's write.
@@ -185,6 +185,7 @@ impl Run {
     fn check_sizes(&self) -> Result<(), String> {
         let sums = std::array::from_fn(|db| self.keyspace().sum_unlocked_slots(db as u8));
         let counted = self.sizes();
+        self.keyspace().check_categories(4096);
         (counted == sums).then_some(()).ok_or(format!("1: counted {counted:?}, stored {sums:?}"))
     }
 

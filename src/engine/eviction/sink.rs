@@ -9,7 +9,7 @@ use crate::replication::Journal;
 use crate::state::lazyfree::HeldGarbage;
 use crate::state::{Server, WorkerStats};
 
-/// The least time between two warnings about evicted queues.
+/// The least time between two warnings about evicted keys that may be jobs.
 const WARNING_INTERVAL: Millis = Millis(3_600_000);
 
 /// The evictions of one round.
@@ -21,8 +21,8 @@ pub(super) struct Sink<'a> {
     pub garbage: HeldGarbage<'a>,
     /// The number of evicted keys.
     pub count: usize,
-    /// The database of an evicted list or stream without a TTL.
-    pub evicted_queue: Option<u8>,
+    /// The database of an evicted key without a TTL, if it has a queue.
+    pub beside_queue: Option<u8>,
 }
 
 impl EvictionSink for Sink<'_> {
@@ -32,8 +32,9 @@ impl EvictionSink for Sink<'_> {
         observers::evicted(self.server, self.settings, (place, key), self.journal);
     }
 
-    fn evicting_queue(&mut self, place: Place) {
-        self.evicted_queue = Some(place.db);
+    fn evicting_beside_queue(&mut self, place: Place) {
+        self.stats.by_database.of(place.db).evicted_beside_queue.add(1);
+        self.beside_queue = Some(place.db);
     }
 
     fn unlocking(&mut self) {
@@ -48,14 +49,15 @@ impl EvictionSink for Sink<'_> {
     }
 }
 
-/// Warns that a database has lost what is probably a queue. The log names no key.
+/// Warns that a database has lost a key that its queue may need. The log names no key.
 #[cold]
-pub(super) fn warn_of_evicted_queue(server: &Server, db: u8, monotonic_now: Millis) {
+pub(super) fn warn_of_possible_job(server: &Server, db: u8, monotonic_now: Millis) {
     if server.stats.evicted_queue_log.admit_once_in(WARNING_INTERVAL, monotonic_now).is_some() {
         tracing::warn!(
             db,
-            "evicted a list or stream without a TTL. If this database holds jobs, protect them: \
-             maxmemory-databases {db} policy=noeviction limit=20%"
+            "evicted a key without a TTL from a database that has a queue. If such keys are jobs, \
+             give the cache another database, or, if every cached key has a TTL, set \
+             maxmemory-databases {db} policy=volatile"
         );
     }
 }

@@ -93,6 +93,7 @@ fn run_all(seed: u64) {
             continues &= run(&mut local, &request);
             continues = continues && (!in_transaction || run(&mut local, &["EXEC".to_owned()]));
             if !continues || round == ROUNDS - 1 {
+                local.server.keyspace.check_categories(1024);
                 local = filled();
             }
         }

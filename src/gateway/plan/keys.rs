@@ -3,7 +3,7 @@
 use hashbrown::HashMap;
 use smallvec::SmallVec;
 
-use super::{Call, Planned, Planner, is_read};
+use super::{Call, Planned, Planner, is_read, stores_payload};
 use crate::base::Slot;
 use crate::commands::admission;
 use crate::commands::gateway::CROSS_SLOT;
@@ -38,6 +38,9 @@ impl Planner<'_, '_> {
         let Pieces { by_slot, reply } = Pieces::of(call, merge)?;
         if merge == Merge::Intersection {
             return Ok(self.intersect(call, &by_slot));
+        }
+        if stores_payload(call.command) {
+            self.round.payloads.add(None);
         }
         self.round.has_bulk_read |= match &reply {
             Reply::ByKey(keys) => keys.len() >= 2 * by_slot.len(),

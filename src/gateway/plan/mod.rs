@@ -205,6 +205,12 @@ impl<'p> Planner<'p, '_> {
             _ if call.flags().contains(Flags::BLOCKING) => Kind::Blocking,
             // A publish gets its own round, so that it cannot overtake the client's earlier writes.
             Some(_) if call.command.flags.contains(Flags::PUBSUB) => Kind::Alone,
+            Some(slot) if call.command.flags.contains(Flags::DENY_OOM) => {
+                if !self.admits_store(call.command, slot) {
+                    return Ok(Planned::Later);
+                }
+                Kind::Slots
+            }
             Some(_) => Kind::Slots,
             None if self.may_read_locally && self.is_local_read(call) => Kind::Local,
             None => Kind::First,
@@ -222,6 +228,17 @@ impl<'p> Planner<'p, '_> {
             return Ok(self.call_script(call, kind, target));
         }
         Ok(self.relay(call, kind, target))
+    }
+
+    /// Whether a request that stores data in a slot may join the round. A worker may pop a pushed
+    /// ID at once and read its payload, so a push waits for the earlier writes to other slots.
+    #[inline]
+    fn admits_store(&mut self, command: &Registered, slot: Slot) -> bool {
+        if stores_payload(command) {
+            self.round.payloads.add(Some(slot));
+            return true;
+        }
+        !(command.spec.has(Properties::PUSHES) && self.round.payloads.may_be_overtaken_by(slot))
     }
 
     /// Whether a request goes to the home session as a local read. A round that has been forwarded
@@ -481,6 +498,13 @@ fn session_effect(call: &Call<'_>) -> Effect {
         true => Effect::Select(call.request.get(1).and_then(parse_i64).unwrap_or(-1)),
         false => Effect::Session,
     }
+}
+
+/// Whether a command may store what a later push announces.
+#[inline]
+fn stores_payload(command: &Registered) -> bool {
+    command.flags.contains(Flags::DENY_OOM)
+        && matches!(command.spec.group, Group::String | Group::Hash | Group::Json)
 }
 
 #[inline]

@@ -2,23 +2,26 @@
 //! retry the whole transaction on another node.
 //!
 //! With `gateway-split-transactions`, each slot's commands form a *block* of their own. Blocks are
-//! never grouped by node, or what is atomic would change with the next rebalancing.
+//! never grouped by node, or what is atomic would change with the next rebalancing. The blocks
+//! that push run last, so that no worker pops the ID of a job that is not stored yet.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::keys::Pieces;
-use super::{Call, Modes, Nature, OK, Planned, Planner, may_write, session_effect};
+use super::{Call, Modes, Nature, OK, Planned, Planner, may_write, session_effect, stores_payload};
 use crate::base::Slot;
-use crate::commands::Registered;
 use crate::commands::gateway::sharding::needs_all_shards;
 use crate::commands::gateway::{CROSS_SLOT, check_nested};
+use crate::commands::{Registered, admission};
+use crate::config::kind::DatabasePolicy;
 use crate::gateway::effect::Effect;
 use crate::gateway::outcome::Class;
 use crate::gateway::part::{Block, Payload, Target};
 use crate::gateway::reply::{Element, Reply, SplitElement};
-use crate::gateway::round::Kind;
+use crate::gateway::round::{Kind, Payloads};
 use crate::gateway::steps::{Epilogue, Steps};
+use crate::keyspace::kept::names;
 use crate::spec::{CmdError, CmdResult, Flags, Group, Properties, Route};
 use crate::state::metrics::incompatible::{Conflict, KeySpan, Reason};
 
@@ -30,6 +33,12 @@ const NOT_SPLIT: CmdError = CmdError::text(
 const INDIVISIBLE: CmdError = CmdError::text(
     "CROSSSLOT Keys in request don't hash to the same slot. A transaction is not split if it \
      follows WATCH, publishes, or has a command without keys. Give the keys the same {hash tag}",
+);
+
+const OF_QUEUE: CmdError = CmdError::text(
+    "CROSSSLOT Keys in request don't hash to the same slot. A transaction is not split if it names \
+     a job, or writes a queue in a database with its own policy. Give the keys the same \
+     {hash tag}, or use a cluster with cluster-single-shard yes",
 );
 
 /// The requests since MULTI.
@@ -50,6 +59,10 @@ pub(super) struct Transaction {
     /// The transaction must have one block. A message, for example, could otherwise overtake the
     /// writes that it announces.
     is_indivisible: bool,
+    /// It must have one block too, because a failure of one part would tear a queue.
+    is_of_queue: bool,
+    /// One of its commands may store the payload of a job.
+    has_payload: bool,
     /// The watched and the queued keys. On a single shard, `by_slot` does not show their slots.
     keys: KeySpan,
     /// It has been recorded as incompatible with several shards.
@@ -78,6 +91,8 @@ impl Transaction {
             flags: Flags::empty(),
             has_only_reads: true,
             is_indivisible: false,
+            is_of_queue: false,
+            has_payload: false,
             keys: KeySpan::default(),
             is_recorded: false,
             without_slot: Target::Any,
@@ -121,7 +136,9 @@ impl Transaction {
         let index = self.block_of(slot);
         self.append(index, call.request.args());
         self.elements.push(Element::Whole(index));
-        &mut self.blocks[index]
+        let block = &mut self.blocks[index];
+        block.pushes |= call.command.spec.has(Properties::PUSHES);
+        block
     }
 
     fn add_pieces(&mut self, pieces: Pieces<'_>, flags: Flags) {
@@ -159,6 +176,7 @@ impl Transaction {
                 (true, true, true) => INDIVISIBLE,
                 (true, true, false) => CROSS_SLOT,
                 (true, false, false) => NOT_SPLIT,
+                (true, false, true) if self.is_of_queue => OF_QUEUE,
                 (true, false, true) | (false, ..) => return None,
             }
         };
@@ -259,6 +277,7 @@ impl Planner<'_, '_> {
             Route::Split(merge) if splits => (None, Some(Pieces::of(call, merge)?)),
             _ => (keys.first_slot(), None),
         };
+        let names_queue = self.note_queue(call);
         self.check_sharding(call, &keys)?;
         let needs_first = slot.is_none() && self.target_without_slot(call) == Target::First;
         let is_scripting = command.spec.group == Group::Scripting;
@@ -268,7 +287,9 @@ impl Planner<'_, '_> {
             if let Some(pieces) = pieces {
                 transaction.add_pieces(pieces, command.flags);
             } else {
-                let scripts = &mut transaction.add_whole(call, slot).scripts;
+                let block = transaction.add_whole(call, slot);
+                block.names_queue |= names_queue;
+                let scripts = &mut block.scripts;
                 let is_new = |it: &_| scripts.last().is_none_or(|last| !Arc::ptr_eq(last, it));
                 let script = script.filter(is_new);
                 scripts.extend(script);
@@ -277,10 +298,30 @@ impl Planner<'_, '_> {
                 transaction.without_slot = Target::First;
             }
             transaction.flags |= command.flags;
+            transaction.has_payload |= stores_payload(command);
             transaction.has_only_reads &= Class::of(command) == Class::Read;
             transaction.flushes_scripts |= command.spec.has(Properties::FLUSHES_SCRIPTS);
         }
         Ok(self.confirm_queued())
+    }
+
+    /// Records whether a command ties the open transaction to a queue. Returns whether one of its
+    /// keys has the name of a queue library's.
+    fn note_queue(&mut self, call: &Call<'_>) -> bool {
+        let Call { command, request, .. } = *call;
+        let (mut names_queue, mut names_job) = (false, false);
+        admission::each_routed_key(command, request, |key| {
+            let is_named = names::may_be_of_queue(key);
+            names_queue |= is_named;
+            names_job |= is_named && names::may_be_job(key);
+        });
+        let policy = self.cx.settings.maxmemory_databases.of(self.cx.client.db).policy;
+        let writes_protected_queue = command.flags.contains(Flags::WRITE)
+            && matches!(command.spec.group, Group::List | Group::SortedSet | Group::Stream)
+            && !DatabasePolicy::lets_evict(policy, false);
+        let transaction = self.modes.transaction.as_mut().expect("a transaction is open");
+        transaction.is_of_queue |= names_job || writes_protected_queue;
+        names_queue
     }
 
     fn confirm_queued(&mut self) -> Planned {
@@ -328,16 +369,27 @@ impl Planner<'_, '_> {
         }
         let watch = self.modes.watch;
         let flags = transaction.flags;
+        let pushes = transaction.blocks.iter().filter(|block| block.pushes).count();
+        let defers_pushes = (1..transaction.blocks.len()).contains(&pushes);
         let kind = match watch {
             Some(_) => Kind::Alone,
+            None if defers_pushes => Kind::Alone,
             None if transaction.flushes_scripts || transaction.epilogue.len() > 0 => Kind::Alone,
             None if transaction.by_slot.is_empty() => Kind::First,
             None if flags.contains(Flags::PUBSUB) => Kind::Alone,
             None => Kind::Slots,
         };
-        if !self.round.admits(kind) {
+        let only_slot =
+            transaction.by_slot.keys().next().copied().filter(|_| !transaction.is_split());
+        let payloads = self.round.payloads;
+        let may_overtake =
+            only_slot.map_or(payloads != Payloads::None, |it| payloads.may_be_overtaken_by(it));
+        if (pushes > 0 && may_overtake) || !self.round.admits(kind) {
             self.modes.transaction = Some(transaction);
             return Planned::Later;
+        }
+        if transaction.has_payload && self.is_sharded() {
+            self.round.payloads.add(only_slot);
         }
         self.round.effect = watch.map(|_| Effect::WatchedExec);
         self.round.changes_nodes = transaction.flushes_scripts;
@@ -352,6 +404,9 @@ impl Planner<'_, '_> {
         let (reply, blocks) = transaction.finish();
         let parts = blocks.filter_map(|(slot, payload)| Some((target(slot)?, payload)));
         let planned = self.add((kind, Nature { flags, class }), reply, parts.chain(flushes));
+        if defers_pushes {
+            self.round.defer_pushes();
+        }
         if epilogue.len() > 0 {
             self.modes.steps = Some(Box::new(Steps::Epilogue(epilogue)));
             self.round.keep_last_reply();

@@ -214,7 +214,7 @@ impl<T: Transport> Router<T> {
     #[cold]
     pub(super) fn retry(&mut self, cx: &mut Context<'_>) -> bool {
         let mut range = self.round.oldest_parts();
-        if self.round.take_new_phase() {
+        if self.round.take_new_phase() || self.round.release_pushes(&mut self.out) {
             self.dispatch(cx, range, usize::MAX, None);
             return true;
         }
@@ -232,8 +232,8 @@ impl<T: Transport> Router<T> {
         let is_blocking = self.is_blocked();
         // After slots have moved, the part may have another node than the one that is out.
         let is_current = self.attempt_version == self.layout.slots_version;
-        let is_too_old =
-            |node| is_current && self.outages.borrow().is_over_time(node, cx.settings, now);
+        let wait = self.outage_wait(cx, first_unsent);
+        let is_too_old = |node| is_current && self.outages.borrow().age(node, now) >= wait;
         let retry = self.retry.get_or_insert_with(|| Box::new(Retry::new(began)));
         retry.unsent_from = first_unsent;
         let stats = &cx.server.stats.gateway;
@@ -255,7 +255,9 @@ impl<T: Transport> Router<T> {
         let node = if refusal.is_outage() { refusal.node } else { node_of(first) };
         let next = |index: &usize| self.round.next_unsent(index + 1..self.round.parts.len());
         let unsent = std::iter::successors(Some(first), next);
-        let parts: Vec<_> = unsent.filter(|&it| it == first || node_of(it) == node).collect();
+        let wait = self.outage_wait(cx, first);
+        let ends_too = |index| node_of(index) == node && self.outage_wait(cx, index) <= wait;
+        let parts: Vec<_> = unsent.filter(|&it| it == first || ends_too(it)).collect();
         self.settle(cx, &Incident { event: Event::Unavailable, parts: &parts, node, refusal });
         let has_failed = refusal.is_outage() && parts.iter().any(|&it| self.round.is_finished(it));
         if let Some(node) = node.filter(|&node| has_failed && self.layout.is_serving(node)) {

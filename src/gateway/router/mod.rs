@@ -5,6 +5,7 @@
 
 mod closing;
 mod dispatch;
+mod failover_wait;
 mod local_reads;
 mod losses;
 mod measure;

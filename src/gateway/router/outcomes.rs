@@ -27,7 +27,7 @@ impl<T: Transport> Router<T> {
     /// Gives each part its outcome. Returns the parts that still wait for their node.
     #[cold]
     pub(super) fn settle(&mut self, cx: &Context<'_>, incident: &Incident<'_>) -> BTreeSet<usize> {
-        let outcomes = self.outcomes(incident);
+        let outcomes = self.outcomes(cx, incident);
         let with = |wanted: Outcome| -> Vec<usize> {
             let all = incident.parts.iter().zip(&outcomes);
             all.filter(|it| *it.1 == wanted).map(|it| *it.0).collect()
@@ -65,7 +65,7 @@ impl<T: Transport> Router<T> {
         with(Outcome::Wait).into_iter().collect()
     }
 
-    fn outcomes(&mut self, incident: &Incident<'_>) -> Vec<Outcome> {
+    fn outcomes(&mut self, cx: &Context<'_>, incident: &Incident<'_>) -> Vec<Outcome> {
         let &Incident { event, parts, node, refusal } = incident;
         let is_movable = |&index: &usize| self.round.parts[index].target == Target::Any;
         let has_other_node = event != Event::Unavailable
@@ -77,6 +77,7 @@ impl<T: Transport> Router<T> {
             let can_move = part.target == Target::Any && has_other_node;
             let situation = Situation {
                 contains_outages: self.contains_outages,
+                is_patient: event == Event::Silent && self.is_patient(cx, index),
                 can_move,
                 // The later writes of a read's slot are on the same link, or are still unsent.
                 can_repeat: !part.is_repeated && (can_move || !has_effect),

@@ -168,7 +168,7 @@ impl<T: Transport> Router<T> {
             _ if !self.contains_outages => None,
             Some(link) if link.is_silent => Some(Millis::MAX),
             Some(link) if link.remote.channels > 0 => None,
-            _ if outages.is_over_time(Some(node), cx.settings, cx.now) => {
+            _ if outages.time_left(Some(node), cx.settings, cx.now) == Millis::ZERO => {
                 outages.confirmed_at(node)
             }
             _ => None,

@@ -182,7 +182,11 @@ impl<'a> World<'a> {
         let is_short = has_failures && !has_outage_timeout;
         let settings = Settings {
             gateway_timeout: if is_short { OUTAGE_TIMEOUT } else { Millis(30_000) },
-            gateway_outage_timeout: if has_outage_timeout { OUTAGE_TIMEOUT } else { Millis::ZERO },
+            gateway_outage_timeout: Some(if has_outage_timeout {
+                OUTAGE_TIMEOUT
+            } else {
+                Millis::ZERO
+            }),
             gateway_split_transactions: true,
             gateway_stepwise: has_steps,
             maxmemory_policy: match is_volatile {

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use super::{Garbage, LockedSlots};
 use crate::base::Slot;
 use crate::keyspace::counts::Growth;
+use crate::keyspace::entry::EntryRef;
 use crate::keyspace::keyspace::{Keyspace, Place};
 use crate::keyspace::slot_store::SlotStore;
 
@@ -51,11 +52,49 @@ impl LockedSlots<'_> {
         }
         unlocked.chunks(WINDOW).for_each(|slots| empty_slots(keyspace, db, slots, &mut empty));
         self.garbage = garbage;
+        keyspace.allocated(db).inspect(|database| database.categories.clear());
         if keys > 0 {
             self.keyspace.reset_queues();
             self.keyspace.adaptive().flushed(db);
         }
         keys
+    }
+
+    /// Like [`LockedSlots::flush`], but leaves the keys that `keeps` selects. It visits every key,
+    /// and deletes all keys of hidden slots.
+    ///
+    /// # Panics
+    /// Outside exclusive mode, or if a slot is locked.
+    pub fn flush_except(&mut self, db: u8, keeps: impl Fn(Slot, EntryRef<'_>) -> bool) {
+        assert!(self.is_exclusive() && self.slot_count() == 0, "it needs the whole keyspace");
+        let keyspace = self.keyspace;
+        let (hasher, categorizer) = (keyspace.hasher(), keyspace.categorizer(db));
+        for place in keyspace.occupied(db).map(|slot| Place { db, slot }) {
+            keyspace.with_slot(place, |store| {
+                let mut hashes = Vec::new();
+                if !keyspace.is_hidden(place.slot) {
+                    store.table().each(|it| {
+                        hashes.extend(keeps(place.slot, it).then(|| keyspace.hash(it.key())))
+                    });
+                }
+                if hashes.len() == store.len() {
+                    return;
+                }
+                let take = |hash: u64| {
+                    keyspace.before_change(place, store, hash);
+                    let spot = store.locate_hash(hash, hasher)?;
+                    Some((hash, store.remove_at(hash, spot, hasher, categorizer)))
+                };
+                let kept: Vec<_> = hashes.into_iter().filter_map(take).collect();
+                let bytes = store.bytes();
+                self.garbage.push(Garbage::Table(keyspace.flush_locked_slot(place, store), bytes));
+                for (hash, entry) in kept {
+                    store.insert(hash, entry, hasher, categorizer);
+                }
+            });
+        }
+        keyspace.reset_queues();
+        keyspace.adaptive().flushed(db);
     }
 
     /// Swaps two databases. This unlocks all slots, so keys must be bound again.

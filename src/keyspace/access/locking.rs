@@ -11,6 +11,7 @@ use super::{Counters, Expiry, Garbage, SideEffect};
 use crate::base::{Millis, Slot};
 use crate::keyspace::adaptive::KeyId;
 use crate::keyspace::counts::Growth;
+use crate::keyspace::kept::Categorizer;
 use crate::keyspace::keyspace::{Keyspace, Place};
 use crate::keyspace::lru::Clock;
 use crate::keyspace::slot_store::SlotStore;
@@ -426,6 +427,19 @@ impl<'k> LockedSlots<'k> {
     #[must_use]
     pub fn place(&self, key: &Key<'_>) -> Place {
         self.guards[key.lock as usize].place
+    }
+
+    #[inline]
+    pub(super) fn categorizer(&self, key: &Key<'_>) -> Categorizer<'k> {
+        self.keyspace.categorizer(self.place(key).db)
+    }
+
+    /// The bytes by which this batch has grown a database. The database's count lacks them until
+    /// the slots are unlocked. Zero without memory accounting.
+    #[must_use]
+    pub fn growth(&self, db: u8) -> i64 {
+        let here = self.guards.iter().filter(|guard| self.metered && guard.place.db == db);
+        here.map(|guard| guard.store.bytes() as i64 - guard.size as i64).sum()
     }
 
     /// The number of keys in a database, including this batch's changes so far.

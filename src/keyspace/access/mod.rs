@@ -31,13 +31,14 @@ pub use late::UnlockedSlots;
 pub use locking::{Key, LockedSlots};
 
 use super::adaptive::Use;
-use super::entry::{Entry, EntryRef};
+use super::entry::{Entry, EntryRef, Label};
+use super::kept::{Categorizer, Footprint};
 use super::keyspace::Place;
 use super::prepared::Prepared;
 use super::samples::KeyEvent;
 use super::slot_store::Tally;
 use super::table::Spot;
-use crate::base::{Millis, same_bytes};
+use crate::base::{Millis, Slot, same_bytes};
 use crate::spec::CmdError;
 use crate::types::{Collection, Kind};
 
@@ -125,10 +126,14 @@ pub enum Lifetime {
 }
 
 /// A mutable borrow of a collection. The slot's byte count excludes the collection until the borrow
-/// ends. The struct is two machine words, so it is returned in registers.
+/// ends.
 pub struct CollectionMut<'a, T: Collection> {
     value: &'a mut T,
     tally: &'a mut Tally,
+    label: Label<'a>,
+    categorizer: Categorizer<'a>,
+    /// The collection's memory when the borrow began.
+    heap_bytes: usize,
 }
 
 impl<T: Collection> Deref for CollectionMut<'_, T> {
@@ -149,7 +154,17 @@ impl<T: Collection> DerefMut for CollectionMut<'_, T> {
 impl<T: Collection> Drop for CollectionMut<'_, T> {
     #[inline]
     fn drop(&mut self) {
-        self.tally.add_bytes(self.value.heap_bytes() as u64);
+        let heap_bytes = self.value.heap_bytes();
+        self.tally.add_bytes(heap_bytes as u64);
+        if heap_bytes != self.heap_bytes {
+            let (name, lru, form, block) = self.label.read();
+            let footprint = |heap: usize| Footprint { form, bytes: block + heap };
+            self.categorizer.changed(
+                (name, lru),
+                footprint(self.heap_bytes),
+                footprint(heap_bytes),
+            );
+        }
         self.tally.note_cleanup(self.value.next_cleanup());
         if T::ELEMENTS_EXPIRE {
             self.tally.note_elements(self.value.next_expiry());
@@ -202,8 +217,8 @@ impl LockedSlots<'_> {
     }
 
     fn take_at(&mut self, key: &Key<'_>, spot: Spot) -> Entry {
-        let hasher = self.keyspace.hasher();
-        self.change(key).remove_at(key.hash, spot, hasher)
+        let (hasher, categorizer) = (self.keyspace.hasher(), self.categorizer(key));
+        self.change(key).remove_at(key.hash, spot, hasher, categorizer)
     }
 
     fn free_lazily(&mut self, entry: Entry) {
@@ -314,6 +329,15 @@ impl LockedSlots<'_> {
         (!past).then_some(entry)
     }
 
+    /// Like [`LockedSlots::peek`], for a key of any database. Returns `None` too if the batch has
+    /// not locked its slot.
+    #[must_use]
+    pub fn peek_in(&self, db: u8, name: &[u8]) -> Option<EntryRef<'_>> {
+        let store = self.held(Place { db, slot: Slot::of(name) })?;
+        let entry = store.find(self.keyspace.hash(name), name)?;
+        (!entry.expiry().is_some_and(|at| self.is_past(at))).then_some(entry)
+    }
+
     /// Looks a key up for a write command, and updates its LRU/LFU metadata. Changes to size or
     /// expiry must go through the other methods, which update the slot's counters.
     #[inline]
@@ -418,8 +442,8 @@ impl LockedSlots<'_> {
         let place = self.place(key);
         let is_first = self.store(key).is_empty();
         self.usage.admit(place, key.hash, &mut entry, is_first);
-        let hasher = self.keyspace.hasher();
-        self.change(key).insert(key.hash, entry, hasher);
+        let (hasher, categorizer) = (self.keyspace.hasher(), self.keyspace.categorizer(place.db));
+        self.change(key).insert(key.hash, entry, hasher, categorizer);
     }
 
     /// Like [`LockedSlots::add`], and returns the entry's position.
@@ -436,17 +460,25 @@ impl LockedSlots<'_> {
         is_new: bool,
     ) -> Result<CollectionMut<'_, T>, WrongType> {
         self.change(key);
+        let keyspace = self.keyspace;
         let (store, usage, id) = self.parts(key);
         let (mut entry, tally) = store.touch_counted(key.hash, spot);
         if !is_new {
             entry.set_lru(usage.used(id, entry.view(), Use::Update));
         }
-        let value = entry.get_mut::<T>().ok_or(WrongType)?;
-        tally.subtract_bytes(value.heap_bytes() as u64);
+        let (value, label) = entry.split::<T>().ok_or(WrongType)?;
+        let heap_bytes = value.heap_bytes();
+        tally.subtract_bytes(heap_bytes as u64);
         if T::ELEMENTS_EXPIRE {
             tally.forget_elements(|| value.next_expiry());
         }
-        Ok(CollectionMut { value, tally })
+        Ok(CollectionMut {
+            value,
+            tally,
+            label,
+            categorizer: keyspace.categorizer(id.db),
+            heap_bytes,
+        })
     }
 
     /// Removes and returns an entry, so that it can be stored under another key.
@@ -489,7 +521,8 @@ impl LockedSlots<'_> {
     /// Sets or removes a key's expiry. Returns whether the key exists.
     pub fn set_expiry(&mut self, key: &Key<'_>, expiry: Option<Millis>) -> bool {
         let Some(spot) = self.live(key) else { return false };
-        self.change(key).edit(key.hash, spot, |mut entry| entry.set_expiry(expiry));
+        let categorizer = self.categorizer(key);
+        self.change(key).edit(key.hash, spot, categorizer, |mut entry| entry.set_expiry(expiry));
         true
     }
 

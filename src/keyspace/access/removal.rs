@@ -22,7 +22,7 @@ impl LockedSlots<'_> {
     /// the key.
     #[cold]
     pub(super) fn expire_elements(&mut self, key: &Key<'_>, spot: Spot) -> bool {
-        let now = self.now;
+        let (now, categorizer) = (self.now, self.categorizer(key));
         let entry = self.store(key).at(key.hash, spot);
         let is_due = || entry.next_element_expiry().is_over(now);
         match self.expiry {
@@ -30,7 +30,13 @@ impl LockedSlots<'_> {
             Expiry::Hide if self.removes_expired && is_due() => {}
             // The primary's commands apply to all fields, so the hidden ones are shown again.
             Expiry::Show if entry.get().is_some_and(StoredHash::has_hidden_fields) => {
-                self.change(key).expire_elements(key.hash, spot, Millis(0), 0, &mut |_| ());
+                self.change(key).expire_elements(
+                    (key.hash, spot),
+                    categorizer,
+                    Millis(0),
+                    0,
+                    &mut |_| (),
+                );
                 return false;
             }
             _ => return false,
@@ -38,7 +44,8 @@ impl LockedSlots<'_> {
         let mut elements: Vec<Box<[u8]>> = Vec::new();
         let mut gone = |element: &[u8]| elements.push(element.into());
         let max = ELEMENTS_PER_LOOKUP;
-        let left = self.change(key).expire_elements(key.hash, spot, now, max, &mut gone);
+        let left =
+            self.change(key).expire_elements((key.hash, spot), categorizer, now, max, &mut gone);
         if left == 0 && elements.is_empty() {
             // All elements have expired, and there are too many to list, so the whole key expires.
             let entry = self.take_at(key, spot);

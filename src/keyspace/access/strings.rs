@@ -84,8 +84,9 @@ impl LockedSlots<'_> {
         how: Use,
     ) {
         self.change(key);
+        let keyspace = self.keyspace;
         let (store, usage, id) = self.parts(key);
-        let replaced = store.edit(key.hash, spot, |mut entry| {
+        let replaced = store.edit(key.hash, spot, keyspace.categorizer(id.db), |mut entry| {
             let expiry = match lifetime {
                 Lifetime::Keep => entry.view().expiry(),
                 Lifetime::Forever => None,
@@ -116,8 +117,9 @@ impl LockedSlots<'_> {
         }
         let spot = self.live(key).ok_or(WrongType)?;
         self.change(key);
+        let categorizer = self.categorizer(key);
         let (store, usage, id) = self.parts(key);
-        store.edit(key.hash, spot, |mut entry| {
+        store.edit(key.hash, spot, categorizer, |mut entry| {
             if !is_new {
                 entry.set_lru(usage.used(id, entry.view(), Use::Update));
             }

@@ -4,10 +4,12 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use super::model::Model;
+use super::newcomers::{TIMES_MEAN, Window};
 use super::stamp::BANDS;
 use super::{Adaptive, KEY_OVERHEAD};
 use crate::base::Rng;
 use crate::keyspace::evict::{Draw, Sampler, Sharing};
+use crate::keyspace::kept::{Categories, Category};
 use crate::keyspace::keyspace::Keyspace;
 
 /// A census samples one in this many keys, up to [`CENSUS_MAX`].
@@ -20,11 +22,15 @@ const HALF_LIFE: (f32, f32) = (256.0, 50_000.0);
 /// The number of censuses in a moving average.
 const AVERAGED: f64 = 64.0;
 
+/// The keys that the census leaves out. Unread jobs would make it take new keys for useless.
+const UNRANKED: Categories = Categories::JOBS.with(Category::Named);
+
 /// The model, and the state of the census.
 #[derive(Default)]
 pub(super) struct Learner {
     model: Model,
     sampler: Sampler,
+    newcomers: Window,
     /// The ticks and accesses since the last update of the densities.
     pending: (u64, u64),
     censuses: f64,
@@ -39,7 +45,7 @@ impl Learner {
     }
 
     pub(super) fn end_tick(&mut self, state: &Adaptive, keyspace: &Keyspace, rng: &mut Rng) {
-        let keys = keyspace.database_numbers().map(|db| keyspace.counts(db).0 as u64).sum();
+        let keys = keyspace.allocated_numbers().map(|db| keyspace.keys_except(db, UNRANKED)).sum();
         let accesses = state.ticker.restart(keys);
         // Only a cache that is less than half full counts as new. A fuller one has keys from
         // another policy, whose reuses are unknown.
@@ -53,11 +59,20 @@ impl Learner {
             Draw { keyspace, expiring: false, sharing: &Sharing::default(), rng },
             keys,
         );
+        self.protect_newcomers(state, keyspace);
         state.ranking.advance();
         self.pending = (self.pending.0 + 1, self.pending.1 + accesses);
         if self.pending.0 >= UPDATE_AFTER.0 && self.pending.1 >= UPDATE_AFTER.1 {
             self.update(state);
         }
+    }
+
+    fn protect_newcomers(&mut self, state: &Adaptive, keyspace: &Keyspace) {
+        let large = state.ranking.mean_bytes.load(Relaxed).saturating_mul(TIMES_MEAN);
+        let bytes = keyspace.newcomers.restart(large.saturating_sub(KEY_OVERHEAD));
+        let age = self.newcomers.end_tick(bytes, state.ticker.limit.load(Relaxed));
+        state.ranking.newcomer_bytes.store(large, Relaxed);
+        state.ranking.newcomer_age.store(age, Relaxed);
     }
 
     fn census(&mut self, state: &Adaptive, mut draw: Draw<'_>, keys: u64) {
@@ -67,8 +82,10 @@ impl Learner {
         let mut stamps = Vec::with_capacity(2 * wanted as usize);
         let mut bytes = 0;
         self.sampler.census(&mut draw, wanted as usize, &mut |_, entry| {
-            stamps.push(state.ranking.stamp(entry.lru()));
-            bytes += entry.total_bytes() + KEY_OVERHEAD;
+            if !UNRANKED.contains(Category::of(entry, u64::MAX)) {
+                stamps.push(state.ranking.stamp(entry.lru()));
+                bytes += entry.total_bytes() + KEY_OVERHEAD;
+            }
         });
         if stamps.is_empty() {
             return;

@@ -13,6 +13,7 @@ mod ghosts;
 pub(super) mod hottest;
 mod learner;
 mod model;
+mod newcomers;
 mod ranking;
 mod recorder;
 mod stamp;
@@ -27,6 +28,7 @@ pub use estimate::HitRatios;
 use estimate::{Estimator, Event};
 use ghosts::Ghosts;
 use learner::Learner;
+pub(super) use newcomers::Newcomers;
 use parking_lot::Mutex;
 use ranking::Ranking;
 use recorder::ThreadCounts;
@@ -116,7 +118,11 @@ impl Adaptive {
         if entry.expiry().is_some_and(|at| at.is_over(now)) {
             return u32::MAX;
         }
-        self.ranking.score(self.ranking.stamp(entry.lru()), entry.total_bytes() + KEY_OVERHEAD)
+        let (stamp, bytes) = (self.ranking.stamp(entry.lru()), entry.total_bytes() + KEY_OVERHEAD);
+        match self.ranking.age_of_newcomer(stamp, bytes) {
+            Some(age) if entry.lru() & stamp::UNUSED != 0 => age.into(),
+            _ => self.ranking.score(stamp, bytes),
+        }
     }
 
     /// Makes ghosts of evicted keys.

@@ -21,6 +21,10 @@ pub(super) struct Ranking {
     /// The number of ticks since the policy started, up to `u16::MAX`.
     elapsed: AtomicU16,
     pub mean_bytes: AtomicUsize,
+    /// The size above which an unused key is [a newcomer](super::newcomers).
+    pub newcomer_bytes: AtomicUsize,
+    /// The highest age at which newcomers are protected.
+    pub newcomer_age: AtomicU16,
     /// The hit density of each class and age band, as the bits of a positive `f32`.
     densities: Cells<AtomicU32>,
 }
@@ -31,6 +35,8 @@ impl Default for Ranking {
             tick: 0.into(),
             elapsed: 0.into(),
             mean_bytes: usize::MAX.into(),
+            newcomer_bytes: usize::MAX.into(),
+            newcomer_age: 0.into(),
             densities: cells(),
         };
         ranking.publish(&Model::default());
@@ -65,6 +71,13 @@ impl Ranking {
                 cell.store(density.to_bits(), Relaxed);
             }
         });
+    }
+
+    /// A key's age, if it is large and young enough to be protected until its first use.
+    #[inline]
+    pub(super) fn age_of_newcomer(&self, stamp: Stamp, bytes: usize) -> Option<u16> {
+        let age = (bytes > self.newcomer_bytes.load(Relaxed)).then(|| stamp.age(self.tick()));
+        age.filter(|age| *age <= self.newcomer_age.load(Relaxed))
     }
 
     /// A key's eviction score: its size divided by its hit density. The highest is evicted first.

@@ -8,7 +8,7 @@ use arc_swap::Guard;
 
 use super::estimate::{Event, Stored};
 use super::ghosts::Ghosts;
-use super::stamp::{Cells, Stamp, band, cells};
+use super::stamp::{Cells, Stamp, UNUSED, band, cells};
 use super::{Adaptive, KeyId, ticker};
 use crate::base::Millis;
 use crate::keyspace::entry::EntryRef;
@@ -152,7 +152,8 @@ impl Recorder {
         self.accesses += 1;
         self.inserted += bytes as u64;
         let level = self.ghosts().take(key.id()).map_or(0, Stamp::level);
-        Stamp::new(self.state().ranking.tick(), level, bytes).bits()
+        let unused = if level == 0 { UNUSED } else { 0 };
+        Stamp::new(self.state().ranking.tick(), level, bytes).bits() | unused
     }
 
     /// Notes a key whose size, expiry or existence may change.

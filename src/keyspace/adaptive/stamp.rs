@@ -9,6 +9,10 @@ pub(super) const BANDS: usize = 28;
 /// 2^16 ticks.
 pub(super) const AGE_MAX: u16 = (1 << 15) - 2;
 
+/// The bit of an entry's metadata, above its stamp, that is set until the key is first used or
+/// overwritten in a later tick.
+pub(super) const UNUSED: u32 = 1 << Stamp::BITS;
+
 /// For each level, the probability in 256ths that a reuse raises it. Reaching the top level takes
 /// about 26 reuses.
 const RAISE: [u16; LEVELS] = [256, 256, 256, 128, 85, 43, 21, 0];

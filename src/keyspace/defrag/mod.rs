@@ -11,6 +11,7 @@
 use parking_lot::MutexGuard;
 
 use super::entry::EntryMut;
+use super::kept::{Categorizer, Footprint};
 use super::keyspace::{Keyspace, Place};
 use super::slot_store::SlotStore;
 use super::table::Table;
@@ -119,7 +120,8 @@ impl SlotProgress {
             {
                 defrag.spend(RESIZE_UNITS);
             } else {
-                store.rearrange(|table| self.advance(table, keyspace.hasher(), defrag, step));
+                let context = (keyspace.hasher(), keyspace.categorizer(place.db));
+                store.rearrange(|table| self.advance(table, context, defrag, step));
             }
             let is_finished = self.has_visited_all && self.unfinished.is_empty();
             if is_finished || defrag.is_exhausted() {
@@ -140,7 +142,7 @@ impl SlotProgress {
     fn advance(
         &mut self,
         table: &mut Table,
-        hasher: &KeyHasher,
+        (hasher, categorizer): (&KeyHasher, Categorizer<'_>),
         defrag: &mut Defrag,
         step: &mut DefragStep,
     ) -> i64 {
@@ -148,14 +150,15 @@ impl SlotProgress {
         defrag.spend(1);
         if let Some((hash, cursor)) = self.unfinished.pop() {
             if let Some(spot) = table.locate_hash(hash, hasher) {
-                let next = offer(&mut table.at_mut(hash, spot), cursor, defrag, &mut grown);
+                let next =
+                    offer(&mut table.at_mut(hash, spot), cursor, defrag, (categorizer, &mut grown));
                 self.unfinished.extend((next != 0).then_some((hash, next)));
             }
             return grown;
         }
         let next = table.defragment_bucket(self.position, defrag, |mut entry, defrag| {
             let hits = defrag.hits;
-            let next = offer(&mut entry, 0, defrag, &mut grown);
+            let next = offer(&mut entry, 0, defrag, (categorizer, &mut grown));
             if next != 0 {
                 self.unfinished.push((hasher.hash(entry.view().key()), next));
             }
@@ -179,13 +182,22 @@ fn resize(store: &mut SlotStore, hasher: &KeyHasher, defrag: &mut Defrag) -> boo
 
 /// Defragments one entry from `cursor`, adds its change in size to `grown`, and returns the next
 /// cursor.
-fn offer(entry: &mut EntryMut<'_>, cursor: u64, defrag: &mut Defrag, grown: &mut i64) -> u64 {
+fn offer(
+    entry: &mut EntryMut<'_>,
+    cursor: u64,
+    defrag: &mut Defrag,
+    (categorizer, grown): (Categorizer<'_>, &mut i64),
+) -> u64 {
     if entry.view().kind() == Kind::String {
         return entry.defragment(cursor, defrag);
     }
-    let before = entry.view().heap_bytes();
+    let old = Footprint::of(entry.view());
     let next = entry.defragment(cursor, defrag);
-    *grown += entry.view().heap_bytes() as i64 - before as i64;
+    let (view, new) = (entry.view(), Footprint::of(entry.view()));
+    if new != old {
+        *grown += new.bytes as i64 - old.bytes as i64;
+        categorizer.changed((view.key(), view.lru()), old, new);
+    }
     next
 }
 

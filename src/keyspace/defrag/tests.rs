@@ -30,8 +30,11 @@ fn put(keyspace: &Keyspace, key: u16, entry: Option<Entry>) {
     let hash = keyspace.hash(&name(key));
     let hasher = keyspace.hasher();
     keyspace.with_slot(place(key), |store| {
-        store.remove(hash, &name(key), hasher);
-        entry.map(|entry| store.insert(hash, entry, hasher)).is_some()
+        let categorizer = keyspace.categorizer(place(key).db);
+        if let Some(spot) = store.locate(hash, &name(key)) {
+            store.remove_at(hash, spot, hasher, categorizer);
+        }
+        entry.map(|entry| store.insert(hash, entry, hasher, categorizer)).is_some()
     });
 }
 

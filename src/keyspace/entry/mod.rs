@@ -104,6 +104,34 @@ fn code<T: Collection>() -> u32 {
     COLLECTION + T::KIND as u32
 }
 
+/// An entry's encoding, and whether it has a TTL.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Form(u32);
+
+impl Form {
+    /// The form of a collection or text without a TTL.
+    pub(super) fn new(kind: Kind) -> Form {
+        Form(if kind == Kind::String { TEXT } else { COLLECTION + kind as u32 })
+    }
+
+    /// Whether the value is a string that is not stored as an integer.
+    #[inline(always)]
+    pub(super) fn is_text(self) -> bool {
+        const TEXTS: u32 = 1 << TEXT | 1 << RAW | 1 << COMPRESSED | 1 << BIG | 1 << OUT_OF_LINE;
+        TEXTS >> Head(self.0).code() & 1 == 1
+    }
+
+    #[inline]
+    pub(super) fn kind(self) -> Kind {
+        Head(self.0).kind()
+    }
+
+    #[inline]
+    pub(super) fn has_ttl(self) -> bool {
+        Head(self.0).has_expiry()
+    }
+}
+
 /// A shared view of an entry.
 #[derive(Clone, Copy)]
 pub struct EntryRef<'a>(Block, PhantomData<&'a Word>);
@@ -126,6 +154,11 @@ impl<'a> EntryRef<'a> {
     #[must_use]
     pub fn kind(self) -> Kind {
         self.0.head().kind()
+    }
+
+    #[inline(always)]
+    pub(super) fn form(self) -> Form {
+        Form(self.0.head().0 & (CODE_BITS | HAS_EXPIRY))
     }
 
     /// The 24 bits of LRU/LFU metadata; see [`super::lru`].
@@ -307,6 +340,19 @@ impl<'a> EntryRef<'a> {
     }
 }
 
+/// A view of an entry without its collection, which may be borrowed mutably meanwhile.
+#[derive(Clone, Copy)]
+pub(super) struct Label<'a>(Block, PhantomData<&'a Word>);
+
+impl<'a> Label<'a> {
+    /// The name, the LRU/LFU metadata, the form and the size of the block. None is in the payload.
+    #[inline]
+    pub(super) fn read(self) -> (&'a [u8], u32, Form, usize) {
+        let view = EntryRef(self.0, PhantomData);
+        (view.key(), view.lru(), view.form(), view.block_bytes())
+    }
+}
+
 /// A mutable borrow of an entry. A change that outgrows the block moves it and updates the word
 /// that points to it.
 pub struct EntryMut<'a>(&'a mut Word);
@@ -350,6 +396,13 @@ impl<'a> EntryMut<'a> {
         Shape::assert_is::<T>(T::KIND);
         // SAFETY: as in `EntryRef::get`; the borrow of the word is exclusive.
         Some(unsafe { &mut *block.at(PAYLOAD_AT).cast::<T>() })
+    }
+
+    /// Like [`EntryMut::get_mut`], together with the rest of the entry.
+    #[inline]
+    pub(super) fn split<T: Collection>(self) -> Option<(&'a mut T, Label<'a>)> {
+        let label = Label(self.block(), PhantomData);
+        Some((self.get_mut()?, label))
     }
 
     /// Removes up to `max` elements that have expired by `now`, and calls `gone` for each.

@@ -6,12 +6,12 @@
 
 use smallvec::SmallVec;
 
+use super::weights::DatabaseWeights;
 use super::{Candidate, Search};
 use crate::keyspace::access::Garbage;
 use crate::keyspace::adaptive::{KeyId, Stamp};
 use crate::keyspace::counts::Growth;
 use crate::keyspace::keyspace::Place;
-use crate::types::Kind;
 
 /// The maximum number of victims in a batch.
 pub(super) const VICTIMS_MAX: usize = 32;
@@ -22,8 +22,8 @@ type Victims<T> = SmallVec<T, VICTIMS_MAX>;
 pub trait EvictionSink {
     /// Reports a key that is about to be deleted. Its slot is locked.
     fn evicting(&mut self, place: Place, key: &[u8]);
-    /// Reports that this key is a list or stream without a TTL, and so probably a queue.
-    fn evicting_queue(&mut self, _place: Place) {}
+    /// Reports that this key has no TTL, and that its database has a queue. It may be a job.
+    fn evicting_beside_queue(&mut self, _place: Place) {}
     /// Reports that the slots of the keys reported since the previous call are about to be
     /// unlocked.
     fn unlocking(&mut self);
@@ -57,7 +57,7 @@ pub(super) struct Removal {
 /// remain.
 pub(super) fn remove(
     search: &Search<'_>,
-    victims: &[Candidate],
+    (victims, weights): (&[Candidate], &DatabaseWeights),
     wanted: u64,
     sink: &mut impl EvictionSink,
 ) -> Removal {
@@ -84,15 +84,17 @@ pub(super) fn remove(
         let store = &mut locked[at].3;
         let Some(spot) = store.locate_hash(hash, keyspace.hasher()) else { continue };
         let entry = store.at(hash, spot);
-        if search.confirms(victim, entry) {
+        let Some(selection) = weights.selection(place.db) else { continue };
+        if search.confirms(victim, entry, selection) {
             sink.evicting(place, entry.key());
-            if matches!(entry.kind(), Kind::List | Kind::Stream) && entry.expiry().is_none() {
-                sink.evicting_queue(place);
+            if selection.is_beside_queue && entry.expiry().is_none() {
+                sink.evicting_beside_queue(place);
             }
             keyspace.before_change(place, store, hash);
             keyspace.hidden_slots().set_evicted(place, hash, true);
             let before = store.bytes();
-            let removed = store.remove_at(hash, spot, keyspace.hasher());
+            let removed =
+                store.remove_at(hash, spot, keyspace.hasher(), keyspace.categorizer(place.db));
             bytes += before.saturating_sub(store.bytes());
             evicted.push((KeyId { db: place.db, hash }, Stamp::of(lru)));
             Garbage::if_heavy(removed).into_iter().for_each(|value| sink.garbage(value));

@@ -1,6 +1,6 @@
 //! Eviction: choosing keys to delete when memory runs out, by sampling.
 //!
-//! Only the *exposed* databases lose keys (`shares.rs`).
+//! Only the *exposed* databases and categories lose keys (`shares.rs`).
 //! Each victim costs one round of sampling (`sampler.rs`). The best candidates of all rounds are
 //! kept in a small pool. The best of them are deleted together (`batch.rs`), if they still exist
 //! and have not been used since.
@@ -17,10 +17,12 @@ use batch::{Removal, VICTIMS_MAX};
 use pool::{Candidate, Pool};
 pub(super) use sampler::{Draw, Sampler};
 pub use shares::{Sharing, Standing};
+use weights::Selection;
 
 use super::access::Garbage;
 use super::adaptive::Adaptive;
 use super::entry::EntryRef;
+use super::kept::Category;
 use super::keyspace::{Keyspace, Place};
 use super::lru::Clock;
 use crate::base::{Millis, Rng};
@@ -38,6 +40,10 @@ const SAMPLED_AHEAD_MAX: usize = 96;
 const ADAPTIVE_SAMPLES: usize = 3;
 /// The cap on the adaptive policies' sample size per victim, the same as for the other policies.
 const SAMPLES_MAX: usize = 64;
+
+/// The exposed databases are decided again after this time. One that was emptied and is filling its
+/// reserve again may have its earlier size, although it has another standing.
+const WEIGHTS_LIFETIME: u64 = 20;
 
 /// The order in which keys are evicted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -81,6 +87,8 @@ pub struct Evictor {
     pool: Pool,
     /// The mean size of the latest victims, or zero.
     victim_bytes: u64,
+    /// When the age of the sampler's weights has last forced a count.
+    counted_at: Millis,
 }
 
 impl Evictor {
@@ -151,11 +159,17 @@ impl Evictor {
         let state = (criteria.order == Order::LowestDensity).then(|| keyspace.adaptive().state());
         let adaptive = state.as_ref().and_then(|it| it.as_deref()).inspect(|it| it.start(now));
         let clock = Clock::new(now, keyspace.lru_mode());
-        let Evictor { sharing, sampler, pool, victim_bytes, .. } = self;
+        let Evictor { sharing, sampler, pool, victim_bytes, counted_at, .. } = self;
         let search = Search { keyspace, criteria, sharing, clock, now, adaptive };
         let count = wanted.saturating_sub(1).checked_div(*victim_bytes).unwrap_or(0) + 1;
         let count = count.min(VICTIMS_MAX as u64) as usize;
         let mut draw = Draw { keyspace, expiring: criteria.volatile_only, sharing, rng };
+        if now.0.abs_diff(counted_at.0) >= WEIGHTS_LIFETIME {
+            *counted_at = now;
+            if sampler.weights.count(&draw) {
+                pool.clear();
+            }
+        }
         for _ in 0..=TRIES_MAX {
             while let victims @ [_, ..] = pool.best(count) {
                 let mut runs = victims.chunk_by(|one, next| one.place.db == next.place.db);
@@ -165,7 +179,8 @@ impl Evictor {
                     pool.clear();
                     break;
                 }
-                let Removal { tried, keys, bytes } = batch::remove(&search, victims, wanted, sink);
+                let Removal { tried, keys, bytes } =
+                    batch::remove(&search, (victims, &sampler.weights), wanted, sink);
                 pool.consume(tried, keys);
                 if let Some(mean) = bytes.checked_div(keys as u64) {
                     *victim_bytes = mean;
@@ -264,7 +279,7 @@ impl Search<'_> {
     }
 
     /// Whether a candidate's entry is still eligible, and was not used since it was sampled.
-    fn confirms(&self, candidate: &Candidate, entry: EntryRef<'_>) -> bool {
+    fn confirms(&self, candidate: &Candidate, entry: EntryRef<'_>, selection: Selection) -> bool {
         let is_unused = match self.criteria.order {
             // Compare the metadata, because the score can also fall without a use.
             Order::LowestDensity => entry.lru() == candidate.lru,
@@ -274,6 +289,18 @@ impl Search<'_> {
         is_unused
             && (has_ttl || !self.criteria.volatile_only)
             && self.sharing.allows(candidate.place.db, has_ttl)
+            && self.is_selected(candidate.place.db, entry, selection)
+    }
+
+    /// A few deletions make the remaining lists a queue, so those are counted again.
+    #[inline]
+    fn is_selected(&self, db: u8, entry: EntryRef<'_>, selection: Selection) -> bool {
+        match selection.category_of(entry) {
+            Some(Category::SmallQueue) => {
+                !self.sharing.kept_rules().kept(self.keyspace, db).includes(entry)
+            }
+            category => category.is_some(),
+        }
     }
 }
 

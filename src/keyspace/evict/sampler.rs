@@ -9,7 +9,7 @@ use smallvec::SmallVec;
 
 use super::oversized::OversizedSlots;
 use super::shares::Sharing;
-use super::weights::DatabaseWeights;
+use super::weights::{DILUTION_MAX, DatabaseWeights};
 use crate::base::{Rng, Slot};
 use crate::keyspace::entry::EntryRef;
 use crate::keyspace::keyspace::{Keyspace, Place};
@@ -62,6 +62,7 @@ pub(in crate::keyspace) struct Sampler {
     /// A slot that has eligible keys, and the hash up to which it was searched without finding one.
     unfinished: Option<(Place, u64)>,
     oversized: OversizedSlots,
+    ignores_oversized: bool,
     pub(super) weights: DatabaseWeights,
     /// The recent number of eligible keys in a bucket, or zero.
     keys_per_bucket: usize,
@@ -133,9 +134,32 @@ impl Sampler {
         })
     }
 
+    /// Samples about `wanted` selected keys. Returns false if the database has no eligible keys.
+    fn sample_database(
+        &mut self,
+        draw: &mut Draw<'_>,
+        db: u8,
+        wanted: usize,
+        each: &mut impl FnMut(Place, EntryRef<'_>),
+    ) -> bool {
+        let Some((selection, dilution)) = self.weights.filter(db) else {
+            return self.sample_buckets(draw, db, wanted, each);
+        };
+        // A queue with a hash tag can fill a slot with so many jobs that no other would be drawn.
+        self.ignores_oversized = dilution == DILUTION_MAX && draw.rng.chance(0.5);
+        let mut selected = |place: Place, entry: EntryRef<'_>| {
+            if selection.category_of(entry).is_some() {
+                each(place, entry);
+            }
+        };
+        let any = self.sample_buckets(draw, db, wanted * dilution, &mut selected);
+        self.ignores_oversized = false;
+        any
+    }
+
     /// Reads buckets until it has seen `wanted` keys or `wanted` buckets. Returns false if the
     /// database has no eligible keys.
-    fn sample_database(
+    fn sample_buckets(
         &mut self,
         draw: &mut Draw<'_>,
         db: u8,
@@ -167,8 +191,8 @@ impl Sampler {
         }
         let keyspace = draw.keyspace;
         let mut next = || match self.oversized.draw(keyspace, db, expiring, draw.rng) {
-            Some(slot) => Some(slot),
-            None => keyspace.random_slot(db, expiring, draw.rng),
+            Some(slot) if !self.ignores_oversized => Some(slot),
+            _ => keyspace.random_slot(db, expiring, draw.rng),
         };
         // An import may still remove a key's expiry, so a volatile policy leaves its keys alone.
         let is_shown =

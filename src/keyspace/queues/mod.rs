@@ -291,7 +291,8 @@ fn decide(
             evicted(item.place, entry.key());
             keyspace.before_change(item.place, store, item.hash);
             keyspace.hidden_slots().set_evicted(item.place, item.hash, true);
-            Some(Garbage::if_heavy(store.remove_at(item.hash, spot, hasher)))
+            let categorizer = keyspace.categorizer(item.place.db);
+            Some(Garbage::if_heavy(store.remove_at(item.hash, spot, hasher, categorizer)))
         }
     }
 }

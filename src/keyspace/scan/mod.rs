@@ -293,7 +293,7 @@ impl AllSlots<'_, '_> {
         let keyspace = self.keyspace;
         let place = Place { db: self.db(), slot };
         match self.held_mut(place) {
-            Some(store) => keyspace.empty_slot(place, store),
+            Some(store) => keyspace.flush_locked_slot(place, store),
             None => keyspace.flush_slot(place),
         }
     }
@@ -396,7 +396,8 @@ impl AllSlots<'_, '_> {
                 let spot = store.locate(hash, &name)?;
                 store.at(hash, spot).expiry().filter(|at| at.is_over(now))?;
                 keyspace.before_change(place, store, hash);
-                let entry = store.remove_at(hash, spot, keyspace.hasher());
+                let entry =
+                    store.remove_at(hash, spot, keyspace.hasher(), keyspace.categorizer(db));
                 gone(place, &name);
                 Some(entry)
             });

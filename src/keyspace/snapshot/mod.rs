@@ -287,7 +287,8 @@ impl Keyspace {
     }
 
     /// Empties a slot and returns its table. If a snapshot has not captured the slot, the snapshot
-    /// takes the table, and the caller gets an empty one.
+    /// takes the table, and the caller gets an empty one. The caller corrects the categories'
+    /// counts.
     pub(super) fn empty_slot(&self, place: Place, store: &mut SlotStore) -> Table {
         if self.is_due(store)
             && !store.is_empty()

@@ -3,6 +3,7 @@
 //! It runs on the control thread and makes no decisions. `cluster::machine` has its contract.
 
 mod admin;
+mod contents;
 mod handover;
 mod member;
 mod migration;
@@ -28,6 +29,7 @@ use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
 use self::admin::Answer;
+use self::contents::{contents_of, has_stranded_queues};
 use self::nodes_conf_writer::{NodesConfWriter, Save};
 use self::nodes_file::NodesFile;
 use self::nodes_file::NodesFileError;
@@ -45,7 +47,6 @@ use crate::cluster::security::LinkPolicy;
 use crate::cluster::{Action, ClusterView, Input, Machine, Stream};
 use crate::config::Settings;
 use crate::engine::{monotonic_millis, unix_millis};
-use crate::replication::role::LinkStatus;
 use crate::replication::stall::BusFrame;
 use crate::shard;
 use crate::state::conditions::Condition;
@@ -117,6 +118,7 @@ pub(super) struct Bus {
     reported_loaded: bool,
     /// The dataset's contents, as the machine knows them.
     reported_contents: Contents,
+    reported_queues: bool,
     reported_stream: Stream,
     message_len_max: usize,
     sendbuf_limit: u64,
@@ -170,6 +172,7 @@ impl Bus {
             reported: now,
             reported_loaded: false,
             reported_contents: Contents::Unreported,
+            reported_queues: false,
             reported_stream: Stream::default(),
             message_len_max: settings.proto_max_bulk_len as usize,
             sendbuf_limit: settings.cluster_link_sendbuf_limit,
@@ -344,8 +347,12 @@ impl Bus {
     fn report_contents(&mut self) {
         let Some(server) = &self.server else { return };
         let contents = if self.reported_loaded { contents_of(server) } else { Contents::Keys };
+        let queues = self.reported_loaded && has_stranded_queues(server);
         if std::mem::replace(&mut self.reported_contents, contents) != contents {
             self.step(Input::Contents(contents));
+        }
+        if std::mem::replace(&mut self.reported_queues, queues) != queues {
+            self.step(Input::StrandedQueues(queues));
         }
     }
 
@@ -447,25 +454,6 @@ impl Bus {
             let buffers = LinkBuffers { send_allocated: bytes, send_used: bytes };
             self.step(Input::Buffers { link, buffers });
         }
-    }
-}
-
-/// What a loaded dataset contains. A replica may get keys at any moment while it is in a full sync,
-/// or its link is up.
-fn contents_of(server: &Server) -> Contents {
-    let keyspace = &server.keyspace;
-    let has_keys = || keyspace.allocated_numbers().any(|db| keyspace.counts(db).0 > 0);
-    let is_receiving = || {
-        let link = server.replication.lock().upstream.as_ref().map(|upstream| upstream.link);
-        matches!(link, Some(LinkStatus::Sync | LinkStatus::Connected))
-    };
-    // The link is read first, because the counts are final only once it has ended.
-    if is_receiving() || has_keys() {
-        Contents::Keys
-    } else if server.functions.sources().is_empty() {
-        Contents::Nothing
-    } else {
-        Contents::Functions
     }
 }
 

@@ -12,9 +12,10 @@
 //! One large reply therefore never closes a connection.
 //!
 //! Large requests that a gateway forwards are exempt in the same way, so that they evict no keys on
-//! the gateway's node. So are requests that can never fit, which get OOM. The memory that
-//! such a request takes next is exempt in advance, because other threads sample the allocator
-//! before the connection can report it.
+//! the gateway's node. So are requests that can never fit, which get OOM, and large requests and
+//! transactions for a database with a limit, whose refusal must cost other databases no key. The
+//! memory that such a request takes next is exempt in advance, because other threads sample the
+//! allocator before the connection can report it.
 
 use super::{Connection, LARGE_OUTPUT, Relayed, USUAL_INPUT};
 use crate::engine::Progress;
@@ -68,12 +69,25 @@ impl Connection {
         if input_capacity > 2 * USUAL_INPUT {
             let held = input_capacity + self.session.parser().capacity();
             (held, input_growth + FORWARDED_COPIES * input_capacity)
-        } else if self.has_oversized_request() {
-            let held = self.session.parsed_big_bytes() + self.session.parser().capacity();
+        } else if self.has_oversized_request() || self.has_limited_input() {
+            let queued = self.session.client.transaction.heap_bytes();
+            let held = self.session.parsed_big_bytes() + self.session.parser().capacity() + queued;
             (held, self.session.parser().next_growth())
         } else {
             (0, 0)
         }
+    }
+
+    /// Whether the connection holds much input for a database with a limit, which may refuse it.
+    #[inline]
+    fn has_limited_input(&mut self) -> bool {
+        let parser = self.session.parser();
+        let input = parser.buffered().max(parser.announced_capacity());
+        let client = &self.session.client;
+        let bytes = input + self.session.parsed_big_bytes() + client.transaction.stored_bytes;
+        let db = client.transaction.db.unwrap_or(client.db);
+        bytes > 2 * USUAL_INPUT
+            && self.context.worker.borrow_mut().settings().limit_of(db).is_some()
     }
 
     #[inline]

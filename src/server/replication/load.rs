@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 
 use crate::base::{JobId, Millis, Slot, SlotSet};
 use crate::commands::cluster::{apply_slot_states, track_slot_import};
+use crate::keyspace::kept::KeptRules;
 use crate::keyspace::{Keyspace, KeyspaceGuard, LockedSlots};
 use crate::persist::rdb::file::AUX_LOG;
 use crate::persist::rdb::{Fault, RdbError};
@@ -148,6 +149,29 @@ pub(super) fn flush(server: &Server, lazily: bool) {
         if lazily {
             server.garbage.enqueue(garbage);
         }
+    }
+}
+
+/// Deletes all keys except those of this shard that outlast an outage, and frees them lazily.
+pub(super) fn flush_all_but_queues(server: &Server) {
+    let _alone = server.keyspace.keyspace_lock().exclusive();
+    let (keyspace, settings) = (&server.keyspace, server.settings.load());
+    let view = server.cluster.as_ref().map(|view| view.load());
+    let is_own = |slot| {
+        settings.cluster_single_shard || view.as_ref().is_none_or(|it| it.is_of_my_shard(slot))
+    };
+    announce(server);
+    for db in keyspace.database_numbers() {
+        let kept = KeptRules::of(&settings).kept(keyspace, db);
+        let mut locked = LockedSlots::exclusive(keyspace, db, &mut [], Millis::ZERO);
+        if kept.size.keys == 0 {
+            locked.flush(db);
+        } else {
+            locked.flush_except(db, |slot, entry| is_own(slot) && kept.outlasts_outage(entry));
+        }
+        let garbage = std::mem::take(&mut locked.garbage);
+        locked.release();
+        server.garbage.enqueue(garbage);
     }
 }
 

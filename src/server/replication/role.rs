@@ -82,6 +82,7 @@ pub(super) fn promote(server: &Server, name: ReplId, client: Option<&str>, is_fa
     let guard = lock_exclusively(server);
     let was_replica = server.replication.is_replica();
     let end = server.log.end();
+    server.replication.has_only_queues.store(false, Ordering::SeqCst);
     if was_replica {
         // The cluster state machine logs its own promotions.
         if server.cluster.is_none() {

@@ -163,8 +163,10 @@ impl ReplicationLoop {
                 if let Some(upstream) = &mut self.server.replication.lock().upstream {
                     upstream.node = Some(node);
                 }
-                if old_data == OldData::Obsolete {
-                    self.link.drop_obsolete_data();
+                match old_data {
+                    OldData::Obsolete => self.link.drop_obsolete_data(),
+                    OldData::Outdated => self.link.drop_outdated_data(),
+                    OldData::SameShard | OldData::OtherShard => {}
                 }
                 None
             }

@@ -20,6 +20,8 @@ pub struct Transaction {
     pub only_reads: bool,
     /// The database of the latest queued SELECT. Later requests need permission for that one.
     pub db: Option<u8>,
+    /// The size of the requests that store data, since that SELECT.
+    pub stored_bytes: usize,
     bytes: usize,
 }
 
@@ -41,6 +43,7 @@ impl Default for Transaction {
             exclusive: false,
             only_reads: true,
             db: None,
+            stored_bytes: 0,
             bytes: 0,
         }
     }
@@ -51,6 +54,11 @@ impl Transaction {
         // A failed transaction never runs, so there is no need to store more of it.
         if self.failed {
             return;
+        }
+        if flags.contains(Flags::SELECTS) {
+            self.stored_bytes = 0;
+        } else if flags.contains(Flags::DENY_OOM) {
+            self.stored_bytes += request.as_raw().bytes_total();
         }
         self.bytes += request.heap_bytes();
         self.flags = self.flags.with(flags);

@@ -10,7 +10,7 @@
 
 pub mod account;
 pub mod allowance;
-mod databases;
+pub mod databases;
 mod exempt;
 pub mod growth;
 pub mod sampler;

@@ -6,10 +6,12 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
+use super::account::ACCOUNT;
 use super::allowance::OutputShare;
 use super::exempt::{Corrector, Exempt, Sample};
 use super::growth::GROWTH;
 use crate::base::{CachePadded, Millis};
+use crate::config::Settings;
 use crate::state::Server;
 use crate::state::leaks::{Leaks, Resource};
 use crate::types::memory::allocated;
@@ -96,6 +98,21 @@ impl Server {
             let backlog = backlog.saturating_sub(self.log.beyond_backlog());
             allocated(bytes) as u64 + backlog + self.memory.load().startup > maxmemory
         }
+    }
+
+    /// Whether the container has room for so many bytes, besides all that is charged to the
+    /// account. A small part stays free for the writes that follow.
+    #[must_use]
+    pub fn has_room_for(&self, bytes: u64, settings: &Settings) -> bool {
+        settings.memory_base.budget_limit.is_none_or(|limit| {
+            let sample = self.memory.load();
+            let accounting = self.keyspace.accounting();
+            let grown = match accounting.is_on() {
+                true => accounting.used().saturating_sub(sample.allocated),
+                false => self.memory.growth(),
+            };
+            sample.rss + grown + ACCOUNT.charged() as u64 + bytes <= limit - limit / 64
+        })
     }
 }
 

@@ -12,6 +12,8 @@ pub struct DatabaseCounters {
     pub expired_keys: Counter,
     /// The commands that got OOM, from the database's limit or from `maxmemory`.
     pub rejected_writes: Counter,
+    /// The evicted keys without a TTL, while the database had a queue.
+    pub evicted_beside_queue: Counter,
 }
 
 /// A selection of one counter.

@@ -15,7 +15,7 @@ pub mod shard;
 mod stored_log;
 pub mod writer_queue;
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::{Mutex, MutexGuard};
 
@@ -44,6 +44,9 @@ pub struct Replication {
     pub reads: ReplicaReads,
     pub origin: StreamOrigin,
     pub own_files: Mutex<OwnFiles>,
+    /// The dataset was given up, apart from its queues. The cluster takes such a node for empty, so
+    /// that it may take over. A promotion or a full sync ends this.
+    pub has_only_queues: AtomicBool,
 }
 
 impl Replication {
@@ -59,6 +62,7 @@ impl Replication {
             reads: ReplicaReads::default(),
             origin: StreamOrigin::default(),
             own_files: Mutex::default(),
+            has_only_queues: AtomicBool::new(false),
         }
     }
 

@@ -23,6 +23,14 @@ pub struct DatabaseStats {
     pub refused: u64,
     /// The used share of its limit, on the primary where that is highest.
     pub limit_percent: Option<f64>,
+    /// The memory of its kept keys, and their highest share of their bound on a primary.
+    #[serde(default)]
+    pub kept_bytes: u64,
+    #[serde(default)]
+    pub kept_percent: Option<f64>,
+    /// The keys without a TTL that it has lost while it had a queue.
+    #[serde(default)]
+    pub evicted_beside_queue: u64,
     /// Its eviction policy.
     pub policy: String,
 }
@@ -47,15 +55,21 @@ pub(super) fn sum<'a>(nodes: impl IntoIterator<Item = (&'a Info, bool)>) -> Vec<
             add(&mut stats.misses, "misses");
             add(&mut stats.evicted, "evicted_keys");
             add(&mut stats.refused, "rejected_writes");
+            add(&mut stats.evicted_beside_queue, "evicted_beside_queue");
             if !has_own_keys {
                 continue;
             }
             add(&mut stats.bytes, "used_memory");
             add(&mut stats.keys, "keys");
-            let limit = info.count(field, "limit");
-            let used =
-                (limit > 0).then(|| 100.0 * info.count(field, "used_memory") as f64 / limit as f64);
-            stats.limit_percent = stats.limit_percent.into_iter().chain(used).reduce(f64::max);
+            add(&mut stats.kept_bytes, "kept_bytes");
+            let raise = |highest: &mut Option<f64>, used, limit| {
+                let limit = info.count(field, limit);
+                let used =
+                    (limit > 0).then(|| 100.0 * info.count(field, used) as f64 / limit as f64);
+                *highest = highest.iter().copied().chain(used).reduce(f64::max);
+            };
+            raise(&mut stats.limit_percent, "used_memory", "limit");
+            raise(&mut stats.kept_percent, "kept_bytes", "kept_limit");
             let policy = property(info.text(field), "policy").unwrap_or_default();
             stats.policy = show::escaped(policy.as_bytes());
         }

@@ -41,6 +41,22 @@ fn job_queues_with_a_hash_tag_run_on_three_shards() {
     run_script(&tools, node, "python tagged_celery.py");
 }
 
+#[test]
+#[ignore = "needs client libraries"]
+fn new_worker_runs_every_job_of_a_backlog_that_has_filled_up_beside_a_cache() {
+    let Some(tools) = client_libraries() else { return };
+    let _plain_text = tls::disable();
+    let cache = ["--cluster-single-shard", "yes", "--profile", "cache", "--maxmemory", "32mb"];
+    for library in ["celery", "rq"] {
+        let node = gateway::node(
+            &[&cache[..], &["--cluster-enabled", "yes", "--repl-backlog-size", "1mb"]].concat(),
+        );
+        expect_ok(&node, "CLUSTER ADDSLOTSRANGE 0 16383");
+        support::eventually("the node serves", || gateway::client(&node).run("SET a 1").is_ok());
+        run_script(&tools, &node, &format!("python -W ignore backlog.py {library}"));
+    }
+}
+
 /// ioredis sends a script's text once per connection, and later only its hash. Inside MULTI, it
 /// cannot recover from NOSCRIPT.
 #[test]

@@ -49,7 +49,7 @@ fn floors_sent_to(fixture: &mut Fixture, peer: char) -> Vec<u64> {
 
 fn has_dropped_keys(fixture: &Fixture) -> bool {
     let drops =
-        |it: &Action| matches!(it, Action::ReplicateFrom { old_data: OldData::Obsolete, .. });
+        |it: &Action| matches!(it, Action::ReplicateFrom { old_data: OldData::Outdated, .. });
     fixture.actions.iter().any(drops)
 }
 

@@ -146,32 +146,59 @@ impl PrimaryLink {
         Ok(())
     }
 
-    /// Deletes this replica's keys, which are outdated or may have been given up.
+    /// Deletes this replica's keys, which its former shard may have given up.
     pub(in crate::server::replication) fn drop_obsolete_data(&self) {
         if !async_load::is_empty(&self.server) {
-            tracing::warn!("deleting keys that are outdated, or of this node's former shard");
+            tracing::warn!("deleting the keys of this node's former shard");
             let _replacing = self.server.replacing.lock();
             self.drop_dataset(true);
         }
     }
 
-    /// Deletes the keys of a node in either role, whose shard restarts empty. The new replication
-    /// ID keeps a node with the old keys from a partial resync.
+    /// Deletes this replica's outdated keys, apart from its queues.
+    pub(in crate::server::replication) fn drop_outdated_data(&self) {
+        if !async_load::is_empty(&self.server) {
+            tracing::warn!("deleting keys that are outdated, except those of queues");
+            let _replacing = self.server.replacing.lock();
+            self.drop_all_but_queues();
+        }
+    }
+
+    /// Deletes the keys of a node in either role. If its shard restarts empty, the queues stay. The
+    /// new replication ID keeps a node with the old keys from a partial resync.
     pub(in crate::server::replication) fn discard_data(&mut self) {
         let name = ReplId::random(self.rng());
         let _replacing = self.server.replacing.lock();
-        self.drop_dataset(true);
+        match self.server.settings.load().deployment().restarts_empty() {
+            true => self.drop_all_but_queues(),
+            false => self.drop_dataset(true),
+        }
         change(&self.server, |_| Input::ChangeReplId { name });
     }
 
     /// Drops the dataset and its replication position. The caller holds `Server::replacing`.
     fn drop_dataset(&self, lazily: bool) {
+        self.drop_position();
+        load::flush(&self.server, lazily);
+        self.server.replication.has_only_queues.store(false, Ordering::SeqCst);
+    }
+
+    /// Like [`Self::drop_dataset`], but the jobs stay: one that runs again is better than a lost
+    /// one.
+    fn drop_all_but_queues(&self) {
+        self.server.note_load_for_leases();
+        load::flush_all_but_queues(&self.server);
+        // A restarted primary stops waiting for a replica that has keys but no position.
+        self.server.replication.has_only_queues.store(true, Ordering::SeqCst);
+        self.drop_position();
+    }
+
+    fn drop_position(&self) {
         let server = &*self.server;
         server.notify_member(MemberEvent::FullSync);
         change(server, |_| Input::Dropped);
         server.note_load_for_leases();
         server.aof.has_dropped_data.store(true, Ordering::Release);
-        load::flush(server, lazily);
     }
 
     /// Atomically replaces the dataset with a temporary keyspace.
@@ -199,6 +226,7 @@ impl PrimaryLink {
         server.log.restart(offset);
         server.note_load_for_leases();
         server.aof.has_dropped_data.store(false, Ordering::Release);
+        server.replication.has_only_queues.store(false, Ordering::SeqCst);
         server.durability.reset_disk_offset();
         server.log.set_db(Some(db));
         let is_shared = id.is_some();

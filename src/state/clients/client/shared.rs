@@ -63,6 +63,8 @@ pub struct ClientShared {
     /// Requests queued since MULTI, and their bytes.
     pub queued: AtomicU64,
     pub queued_bytes: AtomicU64,
+    /// The client has taken a job from a queue that was near its bound.
+    pub takes_jobs: AtomicBool,
     /// The number of watched keys.
     pub watched: AtomicU32,
     /// Totals since the connection opened. Only its own thread adds to them.
@@ -229,6 +231,7 @@ impl ClientShared {
             is_stalled: AtomicBool::new(false),
             queued: AtomicU64::new(0),
             queued_bytes: AtomicU64::new(0),
+            takes_jobs: AtomicBool::new(false),
             watched: AtomicU32::new(0),
             commands: Counter::default(),
             routed_commands: Counter::default(),

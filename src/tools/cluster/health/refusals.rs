@@ -42,7 +42,10 @@ pub(in crate::tools::cluster) fn examine(
         let what = format!("uses {percent}% of maxmemory and cannot evict: writes may get OOM");
         found.push(Kind::Memory.warning(what, MEMORY_REMEDY));
     }
-    found.extend(database_stats::sum([(info, !info.is_replica())]).iter().filter_map(near_limit));
+    for stats in database_stats::sum([(info, !info.is_replica())]) {
+        found.extend(near_limit(&stats).or_else(|| near_bound(&stats)));
+        found.extend(possibly_lost_jobs(&stats));
+    }
     found.extend(large_backlog(info));
     let fields = [
         ("aof_last_write_status", Obstacle::AofFailed),
@@ -69,6 +72,31 @@ fn near_limit(stats: &DatabaseStats) -> Option<Finding> {
     let remedy = "delete or process its keys, raise its limit in maxmemory-databases, or raise \
                   maxmemory";
     stats.is_protected().then(|| Kind::Memory.warning(what, remedy))
+}
+
+fn near_bound(DatabaseStats { database, kept_percent, .. }: &DatabaseStats) -> Option<Finding> {
+    let percent = kept_percent.filter(|percent| *percent >= NEAR_LIMIT_PERCENT)?;
+    let what = format!(
+        "uses {percent:.0}% of the memory for the jobs and other kept keys of database {database}: \
+         producers may get OOM"
+    );
+    let remedy = "start its workers, delete finished jobs, or raise maxmemory or its limit";
+    Some(Kind::Memory.warning(what, remedy))
+}
+
+fn possibly_lost_jobs(stats: &DatabaseStats) -> Option<Finding> {
+    let DatabaseStats { database, evicted_beside_queue: count @ 1.., .. } = stats else {
+        return None;
+    };
+    let what = format!(
+        "has evicted {count} keys without a TTL from database {database}, which has a queue"
+    );
+    let remedy = format!(
+        "if such keys are jobs, give the cache another database, or, if every cached key has a \
+         TTL, add \"{database} policy=volatile\" to maxmemory-databases. CONFIG RESETSTAT clears \
+         the count"
+    );
+    Some(Kind::Memory.warning(what, remedy))
 }
 
 /// The backlog counts toward `maxmemory` and is never evicted, so it displaces keys as it fills.

@@ -5,6 +5,7 @@
 
 use super::inspection::{InspectedNode, Inspection};
 use crate::config::shape::Shape;
+use crate::keyspace::kept::KeptRules;
 use crate::tools::client::ToolError;
 use crate::tools::cluster::database_stats::{self, DatabaseStats};
 use crate::tools::cluster::show::bytes;
@@ -28,14 +29,15 @@ pub(super) fn check(
         .or_else(|| {
             protected(inspection).iter().find_map(|it| crowded_database(inspection, it, to))
         })
+        .or_else(|| crowded_kept_keys(inspection, to))
         .or_else(|| unevictable_data(inspection, to));
     refusal.map_or(Ok(()), |text| Err(ToolError::Usage(text)))
 }
 
-/// The databases that have a limit, and whose policy protects their keys.
+/// The databases whose own policy protects their keys.
 pub(super) fn protected(inspection: &Inspection) -> Vec<DatabaseStats> {
     let mut databases = database_stats::sum(inspection.owners().map(|node| (&node.info, true)));
-    databases.retain(|it| it.is_protected() && it.limit_percent.is_some());
+    databases.retain(|it| it.is_protected() && (it.limit_percent.is_some() || it.kept_bytes > 0));
     databases
 }
 
@@ -101,6 +103,27 @@ fn crowded_database(
              keys",
             bytes(needed),
             bytes(limit)
+        )
+    })
+}
+
+/// A queue is one key, so the fullest shard's kept keys may all end up on one node.
+fn crowded_kept_keys(inspection: &Inspection, to: Shape) -> Option<String> {
+    let kept = |node: &InspectedNode| -> u64 {
+        database_stats::sum([(&node.info, true)]).iter().map(|it| it.kept_bytes).sum()
+    };
+    let average = inspection.owners().map(kept).sum::<u64>().div_ceil(to.shards.into());
+    let needed = inspection.owners().map(kept).fold(average, u64::max);
+    let smallest = limited(inspection).min_by_key(|node| node.info.number("maxmemory"))?;
+    let room = KeptRules::capacity_without_reserves(smallest.info.number("maxmemory"));
+    let is_shrinking = inspection.owners().count() > usize::from(to.shards);
+    (is_shrinking && needed > room).then(|| {
+        format!(
+            "the jobs and other kept keys would need {} on a shard, but {} has room for {}: let \
+             the workers drain the queues, delete finished jobs, or raise maxmemory",
+            bytes(needed),
+            smallest.address,
+            bytes(room)
         )
     })
 }

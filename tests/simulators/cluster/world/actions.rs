@@ -78,7 +78,7 @@ impl World {
         let was_replica = self.nodes[node].following.replace(primary).is_some();
         self.nodes[node].primary_seen = self.now;
         self.nodes[node].matched_at.take_if(|_| !was_replica || old_data != OldData::SameShard);
-        if old_data == OldData::Obsolete {
+        if matches!(old_data, OldData::Obsolete | OldData::Outdated) {
             self.drop_all_keys(node);
         }
         if let Some(primary) = self.find(primary).filter(|_| self.keeps_data > 0) {

@@ -14,6 +14,7 @@ const COUNTER_METRICS: [(&str, &str); COUNTERS.len()] = [
     ("db_evicted_keys_total", "Keys evicted from a database."),
     ("db_expired_keys_total", "Keys of a database that were deleted because they expired."),
     ("db_rejected_writes_total", "Commands in a database that got OOM."),
+    ("db_evicted_beside_queue_total", "Keys without a TTL evicted from a database with a queue."),
 ];
 
 pub(super) fn write(out: &mut Exposition, reading: &Reading<'_>) {
@@ -29,6 +30,14 @@ pub(super) fn write(out: &mut Exposition, reading: &Reading<'_>) {
             let policy = reading.settings.policy_of(it.db).keyword();
             family.sample(&[("db", db), ("policy", policy)], limit);
         }
+    }
+    let help = "Bytes of a database's keys that are never evicted, such as jobs.";
+    let mut family = out.family("db_kept_bytes", Kind::Gauge, help);
+    all.iter().for_each(|(db, it)| family.sample(&[("db", db)], it.kept_bytes));
+    let help = "The size at which a database's kept keys get OOM.";
+    let mut family = out.family("db_kept_limit_bytes", Kind::Gauge, help);
+    for (db, it) in &all {
+        it.kept_limit.into_iter().for_each(|limit| family.sample(&[("db", db)], limit));
     }
     for (index, (name, help)) in COUNTER_METRICS.into_iter().enumerate() {
         let mut family = out.family(name, Kind::Counter, help);

@@ -111,7 +111,7 @@ impl World<'_> {
         settings.client_output_buffer_limit.normal.hard =
             u64::from(has_output_limit) * OUTPUT_LIMIT;
         settings.gateway_outage_timeout =
-            if rng.chance(0.5) { settings.gateway_timeout } else { Millis::ZERO };
+            Some(if rng.chance(0.5) { settings.gateway_timeout } else { Millis::ZERO });
         near.apply_settings(Arc::new(settings));
         let nodes = [near, far].map(Node::start);
         nodes[NEAR].attach_trunk(&nodes[FAR]);

@@ -113,6 +113,9 @@ export interface DatabaseStats {
   evicted: number;
   refused: number;
   limit_percent: number | null;
+  kept_bytes: number;
+  kept_percent: number | null;
+  evicted_beside_queue: number;
   policy: string;
 }
 
