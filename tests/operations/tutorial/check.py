@@ -29,7 +29,7 @@ export RESOLV_MULTI=on no_proxy='*'
 """
 VARYING = [
     r"\b[0-9a-f]{8}\b",  # node IDs
-    r"\d[\d.,-]*( B| [KM]iB)?",  # numbers, addresses, slot ranges and sizes
+    r"\d[\d.,-]*(dev| B| [KM]iB)?",  # numbers, versions, addresses, slots and sizes
     r"autopilot_reason:.*",
     r"pending|firing",
 ]

@@ -51,8 +51,8 @@ pub fn wait_for_releases(nodes: &[TestServer]) {
     let knows = |node: &TestServer| {
         let info = node.client().run("INFO server cluster").text();
         let field = |name: &str| info.lines().find_map(|line| line.strip_prefix(name));
-        let own = field("redpoll_version:").zip(field("cluster_oldest_release:"));
-        own.is_some_and(|(version, oldest)| version.starts_with(oldest.trim_end_matches('x')))
+        let own = field("redpoll_version:").zip(field("redpoll_oldest_release:"));
+        own.is_some_and(|(version, oldest)| version.starts_with(oldest))
     };
     eventually("the nodes know each other's releases", || nodes.iter().all(knows));
 }

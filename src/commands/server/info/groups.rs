@@ -35,16 +35,12 @@ pub(super) const CLUSTER: &[Field] = &[
     gauge("cluster_enabled", "The setting `cluster-enabled`.", |it| it.view.is_some().into())
         .on_gateway(Rule::Fixed("0")),
     each(
-        "cluster_oldest_release",
-        "In a cluster: the oldest release that a node may run, such as `0.7.x`. Features that \
-         need a later one on other nodes wait for it.",
+        "redpoll_oldest_release",
+        "In a cluster: the oldest release that a node may run, such as `0.7`. Features that need \
+         a later one on other nodes wait for it.",
         |lines, it| {
             if let Some(view) = &it.server.cluster {
-                // An exporter would take `0.10` for a number.
-                lines.put(
-                    "cluster_oldest_release",
-                    format_args!("{}.x", view.load().oldest_release),
-                );
+                lines.put("redpoll_oldest_release", view.load().oldest_release);
             }
         },
     )
