@@ -240,6 +240,35 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The jobs of {{ $labels.db }} on {{ $labels.instance }} use over 80 % of the memory at which producers get OOM"
+      - alert: RedpollWholeDatabaseEvicts
+        expr: >-
+          increase(redis_db_evicted_while_whole_total[10m]) > 0
+          and on (job, instance, db) redis_db_whole == 1
+          and on (job) count by (job) (redis_cluster_my_slots > 0) > 1
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.db }} is whole, and evicts keys on {{ $labels.instance }}; run `redpoll cluster check`"
+      - alert: RedpollHomeShardBusy
+        expr: >-
+          (redis_placement_command_rate >= 1000 and on (job, instance) redis_placement_home == 1
+          and on (job, instance) redis_placement_whole_databases > 0)
+          > on (job) group_left () 2 * avg by (job) (redis_placement_command_rate
+          and on (job, instance) redis_placement_home == 0
+          and on (job, instance) redis_cluster_my_slots > 0)
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has the whole databases, and is over twice as busy as the other shards"
+      - alert: RedpollHomeShardFull
+        expr: >-
+          sum by (job, instance) (redis_db_memory_used_bytes and on (job, instance, db) redis_db_whole == 1)
+          / on (job, instance) (redis_memory_max_bytes > 0) > 0.5
+          and on (job, instance) redis_placement_home == 1
+          and on (job) count by (job) (redis_cluster_my_slots > 0) > 1
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "The whole databases take over half of the memory of {{ $labels.instance }}"
       - alert: RedpollMemoryNearSystemLimit
         expr: >-
           redis_memory_used_rss_bytes / ((redis_cgroup_memory_limit_bytes > 0) or

@@ -14,6 +14,7 @@ pub mod longdouble;
 mod no_room;
 pub mod number;
 mod padded;
+mod places;
 mod release;
 pub mod rng;
 #[cfg(test)]
@@ -32,6 +33,7 @@ pub use id::{GroupId, JobId, NodeId, ReplId};
 pub use longdouble::LongDouble;
 pub use no_room::NoRoom;
 pub use padded::CachePadded;
+pub use places::{DatabaseSet, Places};
 pub use release::Release;
 pub use rng::Rng;
 pub use shared::SharedMap;

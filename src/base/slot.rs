@@ -10,6 +10,8 @@ pub struct Slot(u16);
 
 impl Slot {
     pub const COUNT: usize = 16384;
+    /// The slot of the whole databases. Its owner is the home shard.
+    pub const HOME: Slot = Slot(0);
 
     /// `None` unless `number` is below [`Slot::COUNT`].
     #[must_use]

@@ -103,6 +103,19 @@ pub enum JobError {
          see cluster-databases and cluster-single-shard"
     )]
     OtherDatabases,
+    #[error("A database is moving between shards: repeat the command when it has moved")]
+    DatabaseMoves,
+    #[error("A database is whole, so only a node of redpoll 0.8 or later can take or give slots")]
+    LacksPlacements,
+    #[error(
+        "Slot 0 has the whole databases, so it moves only by atomic slot migration: use redpoll \
+         cluster reshard"
+    )]
+    HomeSlot,
+    #[error("This node is no target of that move of a database")]
+    NoSuchMove,
+    #[error("Another CLUSTER PLACE is waiting on this node: repeat the command")]
+    PlacementPending,
 }
 
 /// The error of a CLUSTER subcommand. `Display` is the exact text after the `ERR` code.

@@ -7,6 +7,7 @@
 //! |---|---|
 //! | [`survival`] | the rules for which losses a cluster survives |
 //! | [`succession`] | the rule for whether a node's data may lead |
+//! | [`placement`] | which databases are whole, and the messages that change that |
 //! | [`link`], [`frame`], `error` | link IDs, the wire format, and the errors of subcommands |
 //! | `topology` | the node table, `nodes.conf`, the data plane's view and report, routing |
 //! | [`security`] | the links that TLS and `cluster-secret` allow, and the secret's proof |
@@ -17,6 +18,7 @@
 //! | `ownership` | slot claims, decided by config epochs or by the shard's log |
 //! | `shard_bridge` | the exchange with the shard member (`min-replicas-to-ack`) |
 //! | `failover` | elections, manual failover, the lease, the cluster state, replica migration |
+//! | [`database_moves`] | the agreement on the placement, and the moves of databases |
 //! | [`migration`] | the protocols of atomic and key-by-key slot migration |
 //! | [`admin`] | the CLUSTER subcommands |
 //! | `machine` | the owner of all components, which routes inputs and changes this node's role |
@@ -29,6 +31,7 @@ pub mod admin;
 pub mod autopilot;
 pub mod balance;
 mod context;
+pub mod database_moves;
 mod error;
 mod failover;
 pub mod frame;
@@ -39,6 +42,7 @@ pub mod link;
 mod machine;
 pub mod migration;
 mod ownership;
+pub mod placement;
 pub mod security;
 pub mod settings;
 mod shard_bridge;

@@ -53,6 +53,8 @@ pub struct Settings {
     pub deployment: Deployment,
     pub single_shard: bool,
     pub has_autopilot: bool,
+    /// Requests may gather their databases, if the deployment has that rule.
+    pub may_gather: bool,
 
     /// How long the peer of an atomic slot migration may be silent.
     pub job_timeout: Millis,
@@ -97,6 +99,7 @@ impl Default for Settings {
             deployment: Deployment::PLAIN_CLUSTER,
             single_shard: false,
             has_autopilot: false,
+            may_gather: true,
             job_timeout: Millis::from_secs(60),
             job_pause_max: Millis::from_secs(10),
             jobs_remembered: 1000,
@@ -158,3 +161,11 @@ impl Settings {
 
 /// How often the cron runs.
 pub const CRON_PERIOD: Millis = Millis(100);
+
+impl Settings {
+    /// Whether a request that needs its database whole gathers it.
+    #[must_use]
+    pub fn gathers_databases(&self) -> bool {
+        self.may_gather && self.has_autopilot && self.deployment.gathers_databases()
+    }
+}

@@ -11,9 +11,9 @@ use crate::base::{Slot, SlotSet};
 use crate::cluster::Admin;
 use crate::cluster::autopilot::{Local, MemoryShortage, ProtectedDatabase, Step, Token};
 use crate::config::table::MaxmemoryPolicy;
+use crate::keyspace::AllSlots;
 use crate::keyspace::compression::Totals;
 use crate::keyspace::kept::KeptRules;
-use crate::keyspace::{AllSlots, Place};
 use crate::script::Policy;
 use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Plan};
 use crate::state::conditions::Condition;
@@ -72,8 +72,7 @@ fn take_step(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
                 return Err(CmdError::text("OOM The target lacks the memory: raise maxmemory"));
             }
             for (db, room) in database_rooms {
-                let sizes =
-                    Slot::all().filter(is_moved).map(|slot| all.bytes_at(Place { db, slot }));
+                let sizes = Slot::all().filter(is_moved).map(|slot| all.routed_size(db, slot).1);
                 if usize::from(db) < all.keyspace().databases() && sizes.sum::<u64>() > room {
                     return Err(CmdError::owned(format!(
                         "OOM The slots would take database {db} over its limit on the target: \
@@ -101,7 +100,7 @@ fn kept_bytes_in(all: &mut AllSlots<'_, '_>, rules: KeptRules<'_>, slots: &SlotS
     all.in_each_database(|all| {
         let kept = rules.kept(all.keyspace(), all.db());
         for slot in slots.iter().filter(|_| kept.size.keys > 0) {
-            all.each_in_slot(slot, usize::MAX, |entry| {
+            all.each_routed(slot, usize::MAX, |entry| {
                 bytes += if kept.includes(entry) { entry.total_bytes() as u64 } else { 0 };
             });
         }

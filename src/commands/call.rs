@@ -34,6 +34,8 @@ use smallvec::SmallVec;
 
 use super::admission::{node_state, routing};
 use super::{Args, Ctx, Observers, Registered, Reply, keys, permission};
+use crate::commands::gateway::gathering::GATHERING;
+use crate::commands::gateway::refusals;
 use crate::keyspace::Key;
 use crate::resp::{Encoder, Proto, RawRequest};
 use crate::spec::{CmdError, CmdResult, Flags};
@@ -125,6 +127,10 @@ impl Ctx<'_> {
     /// Writes an error as the reply, and counts it.
     #[cold]
     pub fn write_error(&mut self, error: &CmdError) {
+        // A refusal makes the gateway repeat the request.
+        if self.within == CallContext::TopLevel && self.serves_gateway() && *error == GATHERING {
+            return refusals::refuse(self, error);
+        }
         self.count_error(error);
         if self.client.flags.contains(ClientFlags::IMPORTS) {
             self.import_failed(error);

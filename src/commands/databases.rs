@@ -43,14 +43,13 @@ impl Ctx<'_> {
         db.ok_or(CmdError::DbOutOfRange)
     }
 
-    /// Whether a request is a SELECT, MOVE or COPY that names a database other than the selected
-    /// one.
+    /// The database other than the selected one that a SELECT, MOVE or COPY names.
     #[inline]
-    pub(super) fn names_other_database(
+    pub(super) fn other_database(
         &self,
         command: &Registered,
         request: RawRequest<'_>,
-    ) -> bool {
+    ) -> Option<u8> {
         let named = match command.spec.plan {
             Plan::TwoDatabases => command.target_place(request, self.databases()).map(|it| it.db),
             _ if command.flags.contains(Flags::SELECTS) => {
@@ -58,7 +57,7 @@ impl Ctx<'_> {
             }
             _ => None,
         };
-        named.is_some_and(|db| db != self.client.db)
+        named.filter(|db| *db != self.client.db)
     }
 
     /// Switches the connection to a database, and remembers a cluster's refusal.

@@ -156,6 +156,8 @@ rules! {
     pauses_reads_without_lease: |it| it.gives_up_data || it.acks > 0;
     /// A restarted primary compares its file with its replicas' data.
     compares_file_with_replicas: |it| !it.gives_up_data && it.acks == 0;
+    /// Under the autopilot, a request that needs its database whole gathers it.
+    gathers_databases: |it| it.kind == Kind::ShardedCache;
     /// Several shards have the durability guarantee, or would after one shard has grown.
     is_durable_when_sharded: |it| it.kind == Kind::Durable;
 }

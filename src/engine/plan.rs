@@ -199,8 +199,12 @@ impl<'a> Batch<'a> {
             self.needs.suspends = true;
             return false;
         }
-        let call =
-            scripts.plan((context.server, context.settings, context.table), command, request);
+        let call = scripts.plan(
+            (context.server, context.settings, context.table),
+            client.db,
+            command,
+            request,
+        );
         let shares = shares && call.is_quick;
         if (shares || self.steps.is_empty()) && client.is_authorized() {
             self.needs.suspends = true;
@@ -297,7 +301,7 @@ impl<'a> Batch<'a> {
                 self.needs.token |= client.is_trusted()
                     || (context.may_suspend
                         && scripts
-                            .plan((server, settings, context.table), command, request)
+                            .plan((server, settings, context.table), db, command, request)
                             .needs_token);
             } else if command.flags.contains(Flags::SELECTS) {
                 // Lock everything if a queued ACL change may decide whether this SELECT succeeds.

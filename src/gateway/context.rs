@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::round::RoundPool;
 use crate::base::Millis;
 use crate::commands::Table;
+use crate::commands::gateway::gathering;
 use crate::commands::scripting::stepwise::RunningScripts;
 use crate::config::Settings;
 use crate::resp::{BufferPool, Parsed};
@@ -35,6 +36,12 @@ impl Context<'_> {
     pub(super) fn count_error(&self, text: &str) {
         let worker = self.client.shared.worker();
         self.server.stats.count_error(worker, text);
+    }
+
+    /// Asks for the gathering that a refused request needs, so that the client's next one succeeds.
+    #[cold]
+    pub(super) fn request_gathering(&self, conflict: &Conflict) {
+        gathering::request(self.server, self.client, conflict);
     }
 
     /// Records a request that sharding refuses, or that it would refuse if this single shard grew.

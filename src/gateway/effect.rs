@@ -23,6 +23,8 @@ pub(super) enum Effect {
     /// The search for the connection to which CLIENT TRACKING redirects. That request is then
     /// planned again.
     Search,
+    /// The wait for the gathering of the database. The request that needs it is then planned again.
+    Gather,
     /// CLIENT TRACKING, in the session that checks it.
     Tracking,
     /// The round after an accepted CLIENT TRACKING, which brings the change to the other sessions.

@@ -17,7 +17,7 @@ pub(crate) struct Layout {
     pub(super) live: Vec<(NodeId, Slot)>,
     /// The first slot and the owner of each run of slots that have the same owner.
     runs: Vec<(Slot, Option<NodeId>)>,
-    /// Increases whenever a slot changes its owner.
+    /// Increases whenever a slot changes its owner, or a database its placement.
     pub(super) slots_version: u64,
     /// Increases whenever this node stops serving because it [may be cut
     /// off](ClusterView::may_be_cut_off).
@@ -45,7 +45,9 @@ impl Layout {
         if live.is_empty() {
             live.clone_from(&primaries);
         }
-        let slots_version = previous.map_or(0, |it| it.slots_version + u64::from(it.runs != runs));
+        let has_moved =
+            |it: &Layout| it.runs != runs || it.view.placement.whole != view.placement.whole;
+        let slots_version = previous.map_or(0, |it| it.slots_version + u64::from(has_moved(it)));
         let cut_offs = previous.map_or(0, |it| it.cut_offs + u64::from(stops(&it.view, &view)));
         Layout { view, primaries, live, runs, slots_version, cut_offs, unowned }
     }

@@ -9,6 +9,7 @@ use super::part::{END_OF_HINT, Payload, least};
 use super::remote::Remote;
 use super::reply::ABORTED;
 use crate::base::{Millis, NodeId};
+use crate::commands::gateway::peer::ADOPT_WATCHES;
 use crate::commands::gateway::refusals::is_busy;
 use crate::resp::scanner::{self, KILLED, Malformed, REFUSAL};
 use crate::resp::{Batch, Encoder, Parsed, Proto, encode_command};
@@ -24,6 +25,8 @@ pub(super) struct Hints {
     pub is_asking: bool,
     pub is_caching: bool,
     pub unwatches: bool,
+    /// The session takes over the watches that have moved to its node, in place of its own.
+    pub adopts_watches: bool,
     /// The time that earlier attempts have taken, for a request that is alone in its round.
     pub waited: Millis,
 }
@@ -385,6 +388,8 @@ impl<T: Default> Link<T> {
         if std::mem::replace(&mut self.has_hints, has_hints) || has_hints {
             let [asking, caching, unwatch] =
                 [hints.is_asking, hints.is_caching, hints.unwatches].map(digit);
+            let unwatch =
+                if hints.adopts_watches { &[b'0' + ADOPT_WATCHES as u8][..] } else { unwatch };
             self.command(&[
                 b"NEXT",
                 asking,
@@ -392,7 +397,7 @@ impl<T: Default> Link<T> {
                 unwatch,
                 hints.waited.0.to_string().as_bytes(),
             ]);
-            self.watches &= !hints.unwatches;
+            self.watches = hints.adopts_watches || (self.watches && !hints.unwatches);
         }
         match payload {
             Payload::Request(request) | Payload::Call { request, .. } => {

@@ -121,6 +121,18 @@ pub(super) struct SplitElement {
     pub may_write: bool,
 }
 
+impl SplitElement {
+    /// The same command in a transaction whose only part has all its pieces.
+    pub fn in_one_part(&self) -> SplitElement {
+        let reply = match &self.reply {
+            Reply::ByKey(order) => Reply::ByKey(order.clone()),
+            Reply::Merged(merge) => Reply::Merged(*merge),
+            _ => unreachable!("pieces are merged"),
+        };
+        SplitElement { parts: vec![0; self.parts.len()], reply, may_write: self.may_write }
+    }
+}
+
 impl Reply {
     /// The rule for the parts' replies, whether the client gets the result or the router keeps it.
     pub fn rule(&self) -> &Reply {

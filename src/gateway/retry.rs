@@ -5,6 +5,7 @@
 //! number, so a pipeline into a migrating slot is not sent again in full for each of its requests.
 
 use crate::base::{Millis, NodeId};
+use crate::commands::gateway::gathering::{self, GATHERING_TEXT};
 use crate::commands::gateway::refusals::HALTED_TEXT;
 use crate::resp::scanner;
 
@@ -31,6 +32,8 @@ pub(super) enum Cause {
     Redirect(Redirect),
     /// The cluster is changing, as during a migration or a planned failover.
     Change,
+    /// The request needs its database whole, which the node has asked for.
+    Gathering,
     /// This node is unavailable. `None` stands for slots without an owner.
     Outage(Option<NodeId>),
     /// The next attempt removes the cause: it supplies a missing script, or ends the halt.
@@ -65,6 +68,7 @@ impl Refusal {
                 Cause::Outage(Some(from))
             }
             None if reason == HALTED_TEXT => Cause::Removable,
+            None if reason == GATHERING_TEXT => Cause::Gathering,
             None => Cause::Change,
         };
         Refusal { ends_service: code != "TRYAGAIN", reason, cause, node: Some(from) }
@@ -132,6 +136,11 @@ impl Retry {
         self.pause_end
     }
 
+    /// Whether the part that is to be sent next waits for the gathering of its database.
+    pub fn awaits_gathering(&self) -> bool {
+        self.refused.as_ref().is_some_and(|(_, refusal)| refusal.cause == Cause::Gathering)
+    }
+
     /// The part that was refused more often than the redirects of a moved slot can explain.
     pub fn waiting_part(&self) -> Option<usize> {
         self.waiting.filter(|&(_, _, refusals)| refusals > IMMEDIATE_MAX).map(|(part, ..)| part)
@@ -159,6 +168,8 @@ impl Retry {
             let has_remedy = matches!(refusal.cause, Cause::Redirect(_) | Cause::Removable);
             if !has_remedy || *refusals > IMMEDIATE_MAX {
                 let is_hopeless = matches!(refusal.cause, Cause::Outage(node) if is_too_old(node));
+                let timeout =
+                    if refusal.cause == Cause::Gathering { gathering::WAIT } else { timeout };
                 if is_hopeless || (has_moved && !has_remedy) || now.since(*since) >= timeout {
                     self.waiting = None;
                     return Decision::TimeOut(refusal);

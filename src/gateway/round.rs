@@ -65,6 +65,22 @@ pub(super) struct Traits {
     pub is_read: bool,
     /// CLIENT CACHING precedes the request.
     pub is_caching: bool,
+    /// The client's watches have moved to the part's node, whose session must take them over.
+    pub adopts_watches: bool,
+}
+
+/// What the plan of a round assumes about the placement. Once that no longer holds, the requests
+/// that have not run are planned again.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Basis {
+    #[default]
+    Nothing,
+    /// The database is whole. All parts then take one link, so those that have run come first.
+    Undivided,
+    Version(u64),
+    /// The node of the client's watches has refused its EXEC, as the database has moved or is
+    /// moving.
+    RefusedWatch,
 }
 
 /// What the requests of a round have in common. A request of another kind starts the next round,
@@ -143,6 +159,11 @@ pub(super) struct Round {
     pub kind: Option<Kind>,
     pub effect: Option<Effect>,
     pub began: Millis,
+    /// The connection's database, which no request of a round can change for a later one.
+    pub db: u8,
+    /// When the round began, its database was whole among several shards.
+    pub is_undivided: bool,
+    pub basis: Basis,
     /// The bytes of the round's requests, including the copies in its parts.
     pub request_bytes: usize,
     /// Whether a part has a [`Target::Optional`] and may still be in flight.
@@ -193,10 +214,10 @@ pub(crate) struct RoundPool {
 impl Round {
     /// Begins this round, which must be empty.
     #[inline]
-    pub fn begin(&mut self, now: Millis, pool: &mut RoundPool) {
+    pub fn begin(&mut self, now: Millis, db: u8, pool: &mut RoundPool) {
         let (requests, parts) = pool.free.pop().unwrap_or_default();
         pool.capacity -= requests.capacity() + parts.capacity();
-        *self = Round { requests, parts, began: now, optional_since: now, ..Round::default() };
+        *self = Round { requests, parts, db, began: now, optional_since: now, ..Round::default() };
     }
 
     #[inline]
@@ -310,6 +331,41 @@ impl Round {
             }
         }
         true
+    }
+
+    /// Lets the parts of the last request take over the client's watches.
+    pub fn adopt_watches(&mut self) {
+        let parts = self.requests.last().expect("the round has a request").parts.clone();
+        self.parts[parts].iter_mut().for_each(|part| part.traits.adopts_watches = true);
+    }
+
+    /// The number of its requests.
+    pub fn len(&self) -> usize {
+        self.requests.len()
+    }
+
+    /// The index of the oldest unanswered request.
+    pub fn oldest(&self) -> usize {
+        self.written
+    }
+
+    /// Whether the reply of the oldest unanswered request is dropped.
+    pub fn is_oldest_suppressed(&self) -> bool {
+        matches!(&self.requests[self.written].reply, Reply::Replaced(reply) if reply.is_empty())
+    }
+
+    /// Whether no part from this index on has run or may have.
+    pub fn is_unsent_from(&self, index: usize) -> bool {
+        self.parts[index..].iter().all(|part| matches!(part.state, State::Deferred | State::Unsent))
+    }
+
+    /// Drops the unanswered requests, none of whose parts may be in flight. Their pushes are
+    /// written.
+    pub fn drop_unanswered(&mut self, out: &mut Encoder) {
+        assert_eq!(self.in_flight, 0, "a reply would find no part");
+        self.requests.drain(self.written..).for_each(|request| out.raw(&request.pushes));
+        self.held = 0;
+        self.effect = None;
     }
 
     /// Drops the reply of the last request.

@@ -30,6 +30,7 @@ use super::slot_store::SlotStore;
 use super::slots::CellPins;
 use super::snapshot::Snapshots;
 use super::table::Table;
+use crate::base::Places;
 use crate::base::{KeyHasher, Millis, Rng, Slot, SlotSet};
 
 /// A slot of one database. Slot locks are taken in the order of this type.
@@ -259,7 +260,7 @@ impl Keyspace {
             let change = i64::from(store.subexpiry()) - i64::from(before.2);
             self.database(place.db).key_counts.add_subexpiry(change);
         }
-        if self.hidden.contains(place.slot) {
+        if self.hidden.contains(place) {
             self.hidden.record(place, store);
         }
         let due = store.sweep_due();
@@ -354,10 +355,11 @@ impl Keyspace {
         last.map_or(0, |db| usize::from(db) + 1)
     }
 
-    /// Hides exactly these slots from scans, counts, active expiry and volatile eviction.
-    /// Lookups are not affected; the routing layer must refuse them.
-    pub fn hide(&self, slots: &SlotSet) {
-        self.hidden.replace(slots);
+    /// Hides exactly the `arriving` routing slots and the `foreign` places from scans, counts,
+    /// active expiry and volatile eviction. Lookups are not affected; the routing layer must refuse
+    /// them. The keyspace also takes its whole databases from `foreign`.
+    pub fn hide(&self, arriving: &SlotSet, foreign: &Places) {
+        self.hidden.replace(arriving, foreign);
     }
 
     #[inline]
@@ -369,8 +371,8 @@ impl Keyspace {
     /// Whether a slot is hidden.
     #[inline]
     #[must_use]
-    pub fn is_hidden(&self, slot: Slot) -> bool {
-        self.hidden.contains(slot)
+    pub fn is_hidden(&self, place: Place) -> bool {
+        self.hidden.contains(place)
     }
 
     /// [`Keyspace::counts`] without the hidden slots. It never waits for a slot's lock, so a
@@ -380,9 +382,10 @@ impl Keyspace {
         let Some(database) = self.allocated(db) else { return (0, 0) };
         let (keys, expires) = database.counts();
         let mut pin = None;
-        for slot in self.hidden.iter().filter(|slot| database.occupancy(false).contains(*slot)) {
+        let occupied = self.hidden.is_any().then(|| database.occupancy(false).iter());
+        let places = occupied.into_iter().flatten().map(|slot| Place { db, slot });
+        for place in places.filter(|place| self.hidden.contains(*place)) {
             pin.get_or_insert_with(|| self.pin_cells());
-            let place = Place { db, slot };
             if let Some(store) = self.slot(place).try_lock() {
                 self.hidden.record(place, &store);
             }

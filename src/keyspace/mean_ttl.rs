@@ -59,7 +59,9 @@ impl Keyspace {
         let mut sampled = Mean::default();
         // If few keys have a TTL, the buckets may have none. Each slot's earliest expiry is known.
         let mut earliest = Mean::default();
-        for (slot, step) in slots.into_iter().filter(|(slot, _)| !self.is_hidden(*slot)) {
+        for (slot, step) in
+            slots.into_iter().filter(|&(slot, _)| !self.is_hidden(Place { db, slot }))
+        {
             let Some(store) = self.slot(Place { db, slot }).try_lock() else { continue };
             let weight = store.expires() * step;
             earliest.add_ttl(store.next_expiry(), now, weight);

@@ -5,7 +5,7 @@
 
 use smallvec::SmallVec;
 
-use super::keyspace::Keyspace;
+use super::keyspace::{Keyspace, Place};
 use super::table::Table;
 use crate::base::Slot;
 
@@ -60,7 +60,8 @@ impl<'k> ReadAhead<'k> {
 /// slot.
 pub(super) fn each_table(keyspace: &Keyspace, db: u8, mut each: impl FnMut(&Table)) {
     let Some(database) = keyspace.allocated(db) else { return };
-    let mut slots = database.occupancy(false).iter().filter(|slot| !keyspace.is_hidden(*slot));
+    let mut slots =
+        database.occupancy(false).iter().filter(|&slot| !keyspace.is_hidden(Place { db, slot }));
     let mut window = Vec::with_capacity(WINDOW);
     let mut stores = Vec::with_capacity(WINDOW);
     let is_cached = database.counts().0 < KEYS.start;

@@ -207,7 +207,7 @@ impl BlockSweep {
             }
             let place = self.place;
             let visit = |store: &mut SlotStore| self.visit_measured(store, step);
-            let is_visible = !keyspace.is_hidden(place.slot);
+            let is_visible = !keyspace.is_hidden(place);
             let visited = is_visible.then(|| keyspace.with_unreserved_slot(place, visit));
             let ended = visited.flatten().unwrap_or_else(|| {
                 // A slot that cannot be visited now is scheduled for the next round.

@@ -24,6 +24,7 @@ const UNREPORTED_MAX: usize = 16 * 1024;
 #[derive(Default)]
 #[repr(align(128))]
 pub struct LazyFree {
+    has_leftovers: std::sync::atomic::AtomicBool,
     waiting: Mutex<LazyFreeWork>,
     /// The queued slots that no thread has emptied yet.
     undeleted: Mutex<SlotSet>,
@@ -58,14 +59,6 @@ fn objects(garbage: &Garbage) -> usize {
         Garbage::Entry(entry) => usize::from(entry.view().kind() != Kind::String),
         Garbage::Table(table, _) => table.len(),
     }
-}
-
-/// Whether this node has no use for a slot's keys any more.
-fn is_lost(view: &ClusterView, slot: Slot) -> bool {
-    // A replica never empties a slot on its own: it keeps the keys that its primary has.
-    let is_replica = view.my_primary.is_some();
-    let is_coming = view.importing_from(slot).is_some() || view.arriving.contains(slot);
-    !is_replica && !view.is_mine(slot) && !is_coming && !view.held.contains(slot)
 }
 
 impl LazyFree {
@@ -108,10 +101,21 @@ impl LazyFree {
         self.wakeup.notify();
     }
 
+    /// Asks the background thread to delete the keys that moves of databases have left.
+    pub fn drop_leftovers(&self) {
+        self.has_leftovers.store(true, Ordering::Release);
+        self.wakeup.notify();
+    }
+
+    /// Whether [`LazyFree::drop_leftovers`] was called since the last call.
+    pub fn take_leftovers(&self) -> bool {
+        self.has_leftovers.swap(false, Ordering::AcqRel)
+    }
+
     /// The queued slots that are still to be emptied.
     #[must_use]
     pub fn lost_slots(&self, view: &ClusterView) -> SlotSet {
-        self.undeleted.lock().iter().filter(|slot| is_lost(view, *slot)).collect()
+        self.undeleted.lock().iter().filter(|slot| view.has_lost(*slot)).collect()
     }
 
     /// Takes over the deletion of a queued slot. Returns true if the caller must empty the slot,
@@ -122,7 +126,7 @@ impl LazyFree {
         let is_queued = undeleted.contains(slot);
         undeleted.remove(slot);
         // Load the view under the lock: an earlier one may predate the loss of the slot.
-        is_queued && is_lost(&published.load(), slot)
+        is_queued && published.load().has_lost(slot)
     }
 
     /// Takes a portion of the pending work.

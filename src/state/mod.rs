@@ -16,6 +16,7 @@ pub mod lazyfree;
 pub mod leaks;
 pub mod memory;
 pub mod metrics;
+pub mod own_port_use;
 pub mod persistence;
 pub mod replication;
 pub mod scripting;

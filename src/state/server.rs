@@ -109,6 +109,7 @@ pub struct Server {
     /// The slots paused for an ownership transfer, while
     /// [`Condition::SLOTS_PAUSED`] is set.
     pub paused_slots: ArcSwap<PausedSlots>,
+    pub own_port_use: super::own_port_use::OwnPortUse,
     /// The number of outgoing slot migrations that read the replication log.
     pub exports: AtomicUsize,
     /// The TLS certificates in use; only the control plane replaces them.
@@ -205,6 +206,7 @@ impl Server {
             defrag: Defragmentation::default(),
             cluster: cluster.map(|view| Arc::new(ArcSwap::from_pointee(view))),
             paused_slots: ArcSwap::default(),
+            own_port_use: Default::default(),
             exports: AtomicUsize::new(0),
             certificates: ArcSwap::default(),
             settings: Arc::new(ArcSwap::from_pointee(settings)),

@@ -2,12 +2,13 @@
 
 mod advice;
 mod coordinator;
-mod fleet;
+pub mod fleet;
 mod formation;
 mod healing;
 mod lost_host;
 mod memory_limit;
 mod misses;
+mod placement;
 mod pods;
 mod repair;
 mod resizing;

@@ -94,7 +94,9 @@ fn cache_grows_from_one_shard_and_returns_without_losing_a_write() {
     );
     assert_refused(&fleet, "--shards 2 --yes", "use one shard, or at least three");
     assert_refused(&fleet, "--shards 4 --yes", "start 2 more");
-    assert_refused(&fleet, "--shards 3 --yes", "LMOVE, by user \"default\" in database 2");
+    assert_refused(&fleet, "--shards 3", "Database 2 (");
+    fleet.client().check("SWAPDB 8 9 => +OK");
+    assert_refused(&fleet, "--shards 3 --yes", "SWAPDB, by user \"default\" in database 0");
     assert_refused(&fleet, "--shards 3 --allow-incompatible", "(noeviction) loses its guarantee");
     assert!(reports(&fleet.nodes[0], "", "autopilot_shape_source:own"));
 
@@ -105,6 +107,7 @@ fn cache_grows_from_one_shard_and_returns_without_losing_a_write() {
     });
     assert_all_have(&fleet, "min-replicas-to-ack", "0");
     assert_all_have(&fleet, "gateway-cluster-commands", "no");
+    assert!(fleet.client().run("INFO placement").text().contains("placement_db2:placement=whole"));
     assert!(resized(&fleet, "--shards 3 --json").contains("\"changed\":false"));
     assert!(fleet.running().all(|node| !reports(node, "", "shared_overrides")));
     fleet.nodes[0].client().check(

@@ -744,3 +744,68 @@ tests:
           - exp_labels: { job: "redpoll", instance: "a:1", db: "db0", severity: "warning" }
             exp_annotations:
               summary: "db0 on a:1 uses over 80 % of its limit, at which writes may get OOM"
+  - interval: 1m
+    input_series:
+      - series: 'redis_cluster_my_slots{job="redpoll",instance="a:1"}'
+        values: 5000+0x20
+      - series: 'redis_cluster_my_slots{job="redpoll",instance="b:1"}'
+        values: 5000+0x20
+      - series: 'redis_placement_home{job="redpoll",instance="a:1"}'
+        values: 1+0x20
+      - series: 'redis_placement_home{job="redpoll",instance="b:1"}'
+        values: 0+0x20
+      - series: 'redis_placement_whole_databases{job="redpoll",instance="a:1"}'
+        values: 1+0x20
+      - series: 'redis_placement_command_rate{job="redpoll",instance="a:1"}'
+        values: 2001+0x20
+      - series: 'redis_placement_command_rate{job="redpoll",instance="b:1"}'
+        values: 1000+0x20
+      - series: 'redis_memory_max_bytes{job="redpoll",instance="a:1"}'
+        values: 100+0x20
+      - series: 'redis_db_whole{job="redpoll",instance="a:1",db="db0"}'
+        values: 1+0x20
+      - series: 'redis_db_memory_used_bytes{job="redpoll",instance="a:1",db="db0"}'
+        values: 51+0x20
+      - series: 'redis_db_evicted_while_whole_total{job="redpoll",instance="a:1",db="db0"}'
+        values: 0+1x20
+      - series: 'redis_cluster_my_slots{job="redpoll-calm",instance="a:1"}'
+        values: 5000+0x20
+      - series: 'redis_cluster_my_slots{job="redpoll-calm",instance="b:1"}'
+        values: 5000+0x20
+      - series: 'redis_placement_home{job="redpoll-calm",instance="a:1"}'
+        values: 1+0x20
+      - series: 'redis_placement_home{job="redpoll-calm",instance="b:1"}'
+        values: 0+0x20
+      - series: 'redis_placement_whole_databases{job="redpoll-calm",instance="a:1"}'
+        values: 1+0x20
+      - series: 'redis_placement_command_rate{job="redpoll-calm",instance="a:1"}'
+        values: 2000+0x20
+      - series: 'redis_placement_command_rate{job="redpoll-calm",instance="b:1"}'
+        values: 1000+0x20
+      - series: 'redis_memory_max_bytes{job="redpoll-calm",instance="a:1"}'
+        values: 100+0x20
+      - series: 'redis_db_whole{job="redpoll-calm",instance="a:1",db="db0"}'
+        values: 1+0x20
+      - series: 'redis_db_memory_used_bytes{job="redpoll-calm",instance="a:1",db="db0"}'
+        values: 50+0x20
+      - series: 'redis_db_evicted_while_whole_total{job="redpoll-calm",instance="a:1",db="db0"}'
+        values: 5+0x20
+    alert_rule_test:
+      - alertname: RedpollWholeDatabaseEvicts
+        eval_time: 18m
+        exp_alerts:
+          - exp_labels: { job: "redpoll", instance: "a:1", db: "db0", severity: "warning" }
+            exp_annotations:
+              summary: "db0 is whole, and evicts keys on a:1; run `redpoll cluster check`"
+      - alertname: RedpollHomeShardBusy
+        eval_time: 18m
+        exp_alerts:
+          - exp_labels: { job: "redpoll", instance: "a:1", severity: "warning" }
+            exp_annotations:
+              summary: "a:1 has the whole databases, and is over twice as busy as the other shards"
+      - alertname: RedpollHomeShardFull
+        eval_time: 18m
+        exp_alerts:
+          - exp_labels: { job: "redpoll", instance: "a:1", severity: "warning" }
+            exp_annotations:
+              summary: "The whole databases take over half of the memory of a:1"

@@ -8,6 +8,7 @@ use crate::violations::rules_broken;
 const CLUSTER: &[&str] = &[
     "survival",
     "succession",
+    "placement",
     "link",
     "frame",
     "error",
@@ -21,6 +22,7 @@ const CLUSTER: &[&str] = &[
     "ownership",
     "shard_bridge",
     "failover",
+    "database_moves",
     "migration",
     "admin",
     "machine",

@@ -72,6 +72,7 @@ pub enum Admin {
     Links,
     Replicas(String),
     Migration(Command),
+    Database(super::database_moves::Command),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -5,7 +5,9 @@ use tracing::{debug, info, warn};
 use super::AdminContext;
 use crate::base::{NodeId, ReplId, Slot, SlotSet};
 use crate::cluster::context::Context;
+use crate::cluster::database_moves::check_unassignment;
 use crate::cluster::error::AdminError;
+use crate::cluster::error::JobError;
 use crate::cluster::jobs::Jobs;
 use crate::cluster::ownership::by_epoch::open_slots;
 use crate::cluster::ownership::slot_map::{self, Announce, ClaimEpoch};
@@ -57,6 +59,7 @@ pub fn del_slots(cx: &mut Context, log: &mut ByLog, slots: &[Slot]) -> Result<()
         Some(_) => None,
         None => Some(AdminError::SlotUnassigned(slot)),
     })?;
+    check_unassignment(cx, &slots)?;
     log.remove_slots(cx, &slots)?;
     slot_map::unassign(cx, &slots);
     slots_changed(cx, "deleted", &slots);
@@ -65,6 +68,7 @@ pub fn del_slots(cx: &mut Context, log: &mut ByLog, slots: &[Slot]) -> Result<()
 
 pub fn flush_slots(cx: &mut Context, log: &mut ByLog) -> Result<(), AdminError> {
     let slots = cx.table.me().slots.clone();
+    check_unassignment(cx, &slots)?;
     log.remove_slots(cx, &Slot::all().collect())?;
     slot_map::unassign(cx, &slots);
     slots_changed(cx, "flushed", &slots);
@@ -117,6 +121,9 @@ pub fn set_slot(
 ) -> Result<Option<NodeId>, AdminError> {
     jobs.require_none()?;
     let change = validate_set_slot(&cx.table, slot, action, || caller.keys.count_in_slot(slot))?;
+    if !matches!(change, Change::Close) && cx.placement().open.is_some() {
+        return Err(JobError::DatabaseMoves.into());
+    }
     if log.set_slot(cx, slot, change, caller.keys.count_in_slot(slot) == 0)? {
         return Ok(None);
     }

@@ -43,10 +43,20 @@ pub(super) fn plan(inventory: &Inventory<'_>, side: Side) -> Option<Plan> {
     if !is_sender && sender.local.verdict.state == State::Blocked {
         return None;
     }
-    if !is_sender || !is_settled(inventory) {
+    let is_informed = plan.order.as_ref().is_none_or(|it| knows_placement(inventory, it.to));
+    if !is_sender || !is_settled(inventory) || !is_informed {
         plan.order = None;
     }
     Some(plan)
+}
+
+/// Whether a node has the latest placement. It would otherwise keep or delete the wrong keys.
+fn knows_placement(inventory: &Inventory<'_>, id: NodeId) -> bool {
+    let latest = inventory.poll.all().max_by_key(|node| node.placement_version);
+    inventory.poll.get(id).zip(latest).is_some_and(|(node, latest)| match node.placement_version {
+        None => !latest.uses_placement,
+        version => version == latest.placement_version,
+    })
 }
 
 fn allows_giving_up(node: &Status) -> bool {

@@ -25,6 +25,10 @@ pub(super) fn plan(inventory: &Inventory<'_>) -> Option<Plan> {
     if !is_draining && !inventory.targets.iter().any(is_off) {
         return None;
     }
+    if inventory.live().any(|node| node.moves_database) {
+        let doing = "waiting for a database to move".to_owned();
+        return Some(State::Working.because(Reason::Activity(doing)).into());
+    }
     let (from, to, slots) = next_pair(inventory)?;
     let source = from.me.name();
     let target = to.me.name();
@@ -107,6 +111,11 @@ fn next_pair<'a>(inventory: &Inventory<'a>) -> Option<(&'a Status, &'a Status, S
     }
     // The same order in each round keeps the ranges of consecutive migrations together.
     shares.sort_by_key(|share| share.node);
+    // Slot 0 has the whole databases, so it moves only to drain its shard.
+    let is_drained = |id| shares.iter().any(|share| share.node == id && share.weight == 0.0);
+    if inventory.me.uses_placement {
+        owned.retain(|it| it.slot != Slot::HOME || is_drained(it.owner));
+    }
     let moves = balance::balance(&owned, &shares, Precision { threshold: 0.0, target: 0.0 });
     let status = |id| inventory.poll.get(id);
     let pairs = balance::by_pair(&moves).into_iter();

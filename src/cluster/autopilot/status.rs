@@ -324,6 +324,11 @@ pub struct Status {
     pub migration_failure: Option<String>,
     /// A slot is MIGRATING or IMPORTING, or two shards claim it.
     pub has_open_slots: bool,
+    /// The version of its placement. `None` if its release has no placements.
+    pub placement_version: Option<u64>,
+    /// A database is whole or moving.
+    pub uses_placement: bool,
+    pub moves_database: bool,
     pub local: Local,
 }
 
@@ -362,6 +367,9 @@ impl Status {
             is_migrating,
             awaits_target: is_migrating && unfinished().all(|job| is_stalled(machine, job, now)),
             migration_failure: failed.map(|job| job.message.clone()),
+            placement_version: Some(machine.placement().version),
+            uses_placement: machine.placement().is_in_use(),
+            moves_database: machine.placement().open.is_some(),
             has_open_slots: table.me().is_primary()
                 && !(table.open().migrating.is_empty()
                     && table.open().importing.is_empty()

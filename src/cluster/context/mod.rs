@@ -61,7 +61,7 @@ impl Context {
             settings,
             rng,
             dataset: Dataset::at_start(saved.table.me().is_voter(), saved.lineage.clone()),
-            standing: Standing::new(&saved.hard_state),
+            standing: Standing::new(&saved.hard_state, saved.placement.clone()),
             persisted: PersistedState::open(&saved),
             table: saved.table,
             current_epoch: saved.current_epoch,
@@ -109,6 +109,12 @@ impl Context {
     /// Schedules a save for a change that the view does not show.
     pub fn save_without_view(&mut self) {
         self.pending.save = true;
+    }
+
+    /// Schedules a save with fsync for a change that the view does not show.
+    pub fn sync_without_view(&mut self) {
+        self.pending.sync = true;
+        self.save_without_view();
     }
 
     /// Schedules a new view for the end of this step.

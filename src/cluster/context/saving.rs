@@ -83,6 +83,8 @@ pub struct PersistedState {
     in_progress: Option<Save>,
     /// The number of the latest save.
     latest: u64,
+    /// The number of the latest save with fsync that has succeeded.
+    synced: u64,
     /// When the latest save with fsync started, or when the latest failed save ended.
     tried_at: Millis,
     /// When the latest save of any kind began.
@@ -133,6 +135,16 @@ impl PersistedState {
     /// The save, if any, that the reply to the latest admin command must wait for.
     pub fn awaited(&self) -> Option<u64> {
         self.awaited
+    }
+
+    /// The number of the first save that has the changes made so far.
+    pub fn next_save(&self) -> u64 {
+        self.latest + 1
+    }
+
+    /// Whether the changes in the save with this number are durable.
+    pub fn has_synced(&self, number: u64) -> bool {
+        self.synced >= number
     }
 
     /// Whether this node has a new claim that it may not announce yet.
@@ -275,6 +287,7 @@ impl Context {
         }
         if save.sync {
             self.persisted.durable = save.epoch;
+            self.persisted.synced = number;
             let pending_claim = self.persisted.pending_claim.as_mut();
             if let Some(pending_claim) =
                 pending_claim.filter(|it| it.save.is_some_and(|it| it <= number))

@@ -7,6 +7,8 @@ use std::sync::Arc;
 
 use super::Context;
 use crate::base::{ConfigEpoch, NodeId, SlotSet};
+use crate::cluster::placement::Placement;
+use crate::cluster::topology::writers::DatabaseMoves;
 use crate::cluster::topology::writers::{Failover, Jobs, Key, Ownership, ShardBridge};
 use crate::cluster::topology::{State, Why};
 use crate::shard::slots::SlotState;
@@ -35,10 +37,14 @@ pub struct Standing {
     slot_state: Option<Arc<SlotState>>,
     /// The member's latest output, without its messages.
     member: Output,
+    /// The latest chosen placement that this node knows.
+    placement: Arc<Placement>,
+    /// The version in this node's headers. Invariant: that version is on disk.
+    announced_placement: u64,
 }
 
 impl Standing {
-    pub(super) fn new(hard_state: &HardState) -> Standing {
+    pub(super) fn new(hard_state: &HardState, placement: Placement) -> Standing {
         // This initial eligibility applies until the shard member's first output.
         let eligibility = match hard_state.requires_quorum {
             true => LeaderEligibility::Ineligible,
@@ -50,6 +56,8 @@ impl Standing {
             is_unconfirmed: false,
             given: Vec::new(),
             slot_state: None,
+            announced_placement: placement.version,
+            placement: Arc::new(placement),
             member: Output { hard_state: hard_state.clone(), eligibility, ..Output::default() },
         }
     }
@@ -82,6 +90,14 @@ impl Standing {
         &mut self.member
     }
 
+    pub fn set_placement(&mut self, placement: Arc<Placement>, _: Key<DatabaseMoves>) {
+        self.placement = placement;
+    }
+
+    pub fn set_announced_placement(&mut self, version: u64, _: Key<DatabaseMoves>) {
+        self.announced_placement = version;
+    }
+
     /// Acts as if the other nodes had answered.
     #[cfg(test)]
     pub fn assume_ok(&mut self) {
@@ -92,6 +108,14 @@ impl Standing {
 impl Context {
     pub fn state(&self) -> State {
         self.standing.state
+    }
+
+    pub fn placement(&self) -> &Arc<Placement> {
+        &self.standing.placement
+    }
+
+    pub fn announced_placement(&self) -> u64 {
+        self.standing.announced_placement
     }
 
     pub fn is_ok(&self) -> bool {

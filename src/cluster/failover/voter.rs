@@ -50,6 +50,8 @@ pub enum Refusal {
     /// The candidate claims a slot whose owner has a higher config epoch.
     #[error("the candidate's slot claims are stale")]
     ClaimsOutdated,
+    #[error("the candidate's release knows no whole databases")]
+    IgnoresPlacement,
 }
 
 /// Acts on the verdict about a replica's vote request.
@@ -92,6 +94,9 @@ pub fn check_vote_request(
     let replica = cx.table.get(candidate).filter(|node| node.is_replica());
     let primary = replica.and_then(|node| cx.table.get(node.primary?));
     let primary = primary.ok_or(Refusal::NotAReplica)?;
+    if replica.is_some_and(|it| cx.ignores_placement(it)) {
+        return Err(Refusal::IgnoresPlacement);
+    }
     let forced = header.message_flags.contains(MessageFlags::FORCE_ACK);
     let steps_down = primary.is_me() && wait.is_waiting(cx);
     if !failure::needs_failover(cx, primary) && !forced && !steps_down {

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 
+use super::PLACEMENT_MESSAGE;
 use super::flags::{MessageFlags, NodeFlags};
 use super::{
     Body, EXTENSIONS_LEN_MAX, Extension, Frame, GOSSIP_LEN, GossipEntry, HEADER_LEN, Header,
@@ -88,6 +89,12 @@ pub fn kind_of(bytes: &[u8]) -> Option<Kind> {
     Kind::from_wire(u16::from_be_bytes([wire_type[0], wire_type[1]]))
 }
 
+/// Whether a frame declares the type of placement messages.
+#[must_use]
+pub fn is_placement_message(bytes: &[u8]) -> bool {
+    bytes.get(12..14) == Some(&PLACEMENT_MESSAGE.to_be_bytes())
+}
+
 impl Frame {
     /// Decodes one complete frame, as delimited by [`frame_len`]. A published message shares the
     /// memory of `bytes`.
@@ -125,7 +132,8 @@ fn decode_header(reader: &mut Reader<'_>, port: u16) -> Result<(Header, u16), Fr
     let primary = reader.optional_node_id()?;
     let ip = reader.ip()?;
     let extensions = reader.u16()?;
-    reader.skip(30)?;
+    let placement_version = reader.u64()?;
+    reader.skip(22)?;
     let other_port = reader.u16()?;
     let bus_port = reader.u16()?;
     let flags = NodeFlags::from_bits_truncate(reader.u16()?);
@@ -148,6 +156,7 @@ fn decode_header(reader: &mut Reader<'_>, port: u16) -> Result<(Header, u16), Fr
         flags,
         cluster_ok,
         message_flags,
+        placement_version,
     };
     Ok((header, extensions))
 }
@@ -180,6 +189,9 @@ fn decode_body(
         }
         None if wire_type == TRANSFER_MESSAGE => {
             return Ok(decode_text(reader).map_or(Body::Unknown(wire_type), Body::Transfer));
+        }
+        None if wire_type == PLACEMENT_MESSAGE => {
+            return Ok(decode_text(reader).map_or(Body::Unknown(wire_type), Body::Placement));
         }
         None => return Ok(Body::Unknown(wire_type)),
     };

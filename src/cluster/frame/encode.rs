@@ -46,7 +46,8 @@ fn put_header(out: &mut Vec<u8>, frame: &Frame, gossip: usize, extensions: usize
     }
     put_ip(out, &header.ip);
     out.extend_from_slice(&extensions.to_be_bytes());
-    out.extend_from_slice(&[0; 30]);
+    out.extend_from_slice(&header.placement_version.to_be_bytes());
+    out.extend_from_slice(&[0; 22]);
     out.extend_from_slice(&header.other_port.to_be_bytes());
     out.extend_from_slice(&header.bus_port.to_be_bytes());
     out.extend_from_slice(&header.flags.bits().to_be_bytes());
@@ -80,6 +81,7 @@ fn put_body(out: &mut Vec<u8>, body: &Body) {
             out.extend_from_slice(shard_message.to_string().as_bytes())
         }
         Body::Transfer(message) => out.extend_from_slice(message.to_string().as_bytes()),
+        Body::Placement(message) => out.extend_from_slice(message.to_string().as_bytes()),
         Body::AuthRequest | Body::AuthAck | Body::MfStart | Body::Module | Body::Unknown(_) => {}
     }
 }

@@ -8,7 +8,7 @@
 //! | 0 | 4 | `RCmb` | | 2128 | 40 | primary's id, zero for a primary |
 //! | 4 | 4 | length of the frame | | 2168 | 46 | announced ip, NUL-terminated, or zero |
 //! | 8 | 2 | version, 1 | | 2214 | 2 | number of extensions |
-//! | 10 | 2 | client port | | 2216 | 30 | zero |
+//! | 10 | 2 | client port | | 2216 | 30 | the placement's version, then zero |
 //! | 12 | 2 | type | | 2246 | 2 | the other client port (TLS or plain) |
 //! | 14 | 2 | number of gossip entries | | 2248 | 2 | bus port |
 //! | 16 | 8 | current epoch | | 2250 | 2 | node flags |
@@ -32,11 +32,12 @@ mod transfer;
 
 use bytes::Bytes;
 
+use super::placement;
 use crate::base::{ConfigEpoch, Epoch, NodeId, SlotSet};
 use crate::shard::ShardMessage;
 
 pub(crate) use decode::is_ip_text;
-pub use decode::{frame_len, kind_of};
+pub use decode::{frame_len, is_placement_message, kind_of};
 pub use extension::{Extension, is_name};
 pub use flags::{Contents, MessageFlags, NodeFlags};
 pub use transfer::TransferMessage;
@@ -59,6 +60,8 @@ pub const SHARD_MESSAGE: u16 = 0x7270;
 /// The frame type of transfer messages. The notes on [`SHARD_MESSAGE`] apply to it too.
 pub const TRANSFER_MESSAGE: u16 = 0x7272;
 
+/// The frame type of placement messages, which only redpoll nodes get.
+pub const PLACEMENT_MESSAGE: u16 = 0x7273;
 /// The number of frame types that have a name.
 pub const KINDS: usize = 11;
 
@@ -154,6 +157,8 @@ pub struct Header {
     /// Whether the sender sees the cluster as ok.
     pub cluster_ok: bool,
     pub message_flags: MessageFlags,
+    /// The version of the placement that the sender has saved. Other servers leave it 0.
+    pub placement_version: u64,
 }
 
 /// The type-specific part of a frame.
@@ -177,6 +182,7 @@ pub enum Body {
     ShardMessage(ShardMessage),
     /// A message about an ownership transfer, from the primary of one shard to that of another.
     Transfer(TransferMessage),
+    Placement(Box<placement::Message>),
     /// A frame of unknown type, which is ignored.
     Unknown(u16),
 }
@@ -238,6 +244,7 @@ impl Body {
             Body::Module => Kind::Module,
             Body::ShardMessage(_) => return SHARD_MESSAGE,
             Body::Transfer(_) => return TRANSFER_MESSAGE,
+            Body::Placement(_) => return PLACEMENT_MESSAGE,
             Body::Unknown(number) => return *number,
         };
         kind as u16

@@ -9,7 +9,7 @@ use tracing::{debug, info, warn};
 use super::{Bus, KEY};
 use crate::base::{Millis, NodeId};
 use crate::cluster::context::Context;
-use crate::cluster::frame::{Body, NodeFlags};
+use crate::cluster::frame::{Body, Contents, NodeFlags};
 use crate::cluster::topology::Node;
 
 impl Bus {
@@ -228,7 +228,10 @@ pub fn has_announced_own_failure(cx: &Context, primary: &Node) -> bool {
 /// candidate that this node has not heard from sends a FAIL message of its own.
 fn may_have_successor(cx: &Context, primary: &Node) -> bool {
     let has_data = |node: &Node| {
-        node.gossip.replication_offset > 0 && (node.is_me() || node.gossip.outbound.is_some())
+        // A replica that has deleted its outdated keys has no offset, but may have kept its queues.
+        let has_any =
+            node.gossip.replication_offset > 0 || node.gossip.contents == Contents::Functions;
+        has_any && (node.is_me() || node.gossip.outbound.is_some())
     };
     !cx.settings.deployment.prefers_miss_to_wait() || cx.table.replicas_of(primary.id).any(has_data)
 }

@@ -37,7 +37,7 @@ pub fn binds_member(cx: &Context) -> bool {
 
 /// Whether a PONG to `node` may count as a lease grant.
 pub(super) fn grants_lease_to(cx: &Context, node: &Node) -> bool {
-    if node.has(NodeFlags::FAIL) {
+    if node.has(NodeFlags::FAIL) || (node.gossip.claims_slots && cx.ignores_placement(node)) {
         return false;
     }
     let is_free = match is_granted_by_members(cx) {

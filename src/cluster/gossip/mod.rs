@@ -13,6 +13,7 @@ pub mod introduction;
 pub mod lease_grant;
 mod links;
 mod pings;
+mod placements;
 mod primary_identity;
 pub mod receive;
 pub mod releases;

@@ -259,6 +259,7 @@ pub fn apply_header(cx: &mut Context, sender: NodeId, header: &Header) {
         return;
     }
     node.replication_offset = header.offset;
+    node.placement_version = header.placement_version;
     node.claims_slots = header.primary.is_none() && !header.slots.is_empty();
     let has_node_majority = header.message_flags.contains(MessageFlags::NODE_MAJORITY);
     let is_rule_new = node.has_node_majority.replace(has_node_majority) != Some(has_node_majority);

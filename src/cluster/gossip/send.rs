@@ -59,6 +59,9 @@ impl Bus {
         let mut encoded = [None, None];
         let mut is_for_tls = false;
         for &link in links {
+            if !matches!(frame.body, Body::Publish(_) | Body::PublishShard(_)) {
+                self.send_placement_first(cx, link);
+            }
             let tls = self.is_tls(link);
             if std::mem::replace(&mut is_for_tls, tls) != tls {
                 frame.swap_ports();
@@ -294,6 +297,7 @@ pub fn header(cx: &Context) -> Header {
         flags: claim.flags,
         cluster_ok: cx.is_ok(),
         message_flags,
+        placement_version: cx.announced_placement(),
     }
 }
 

@@ -1,5 +1,6 @@
 //! Actions and events exchanged between the migration state machine and its driver.
 
+use crate::base::Places;
 use crate::base::{ConfigEpoch, JobId, NodeId, Slot, SlotSet};
 use crate::cluster::topology::nodes_conf::ranges;
 use crate::shard::slots::{SlotLogId, TransferId};
@@ -68,8 +69,11 @@ pub enum ExportCommand {
 pub struct Route {
     /// This node.
     pub me: NodeId,
+    /// The slots as the operator gave them. A move of a database has none.
     pub ranges: Vec<(Slot, Slot)>,
-    pub slots: SlotSet,
+    pub places: Places,
+    /// The version of the placement that has opened the move, if this is no slot migration.
+    pub move_version: Option<u64>,
     /// The other node's address for clients.
     pub host: String,
     pub port: u16,
@@ -251,4 +255,21 @@ impl ImportEvent {
         }
         args
     }
+}
+
+/// A control message from the source of a migration.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum SourceMessage {
+    Ack,
+    SnapshotEof,
+    /// The source has sent its last change, and all changes are durable here.
+    Paused,
+    /// The source's config epoch. The target must claim the slots with a higher one.
+    Epoch(ConfigEpoch),
+    /// The ownership transfer that the grant belongs to.
+    Transfer(TransferId),
+    /// The source has granted the slots, and this node's replicas know of it.
+    Granted,
+    /// The source has disconnected, or one of its commands has failed.
+    Broken(String),
 }

@@ -7,11 +7,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 pub use self::migration::{
-    ExportCommand, ExportEvent, ImportEvent, Order, PausedSlots, Progress, Route, Stage,
-    TargetMessage, all_of,
+    ExportCommand, ExportEvent, ImportEvent, Order, PausedSlots, Progress, Route, SourceMessage,
+    Stage, TargetMessage, all_of,
 };
 use super::frame::{Contents, Message};
 use super::link::{LinkBuffers, LinkId, Opened};
+use super::placement::Facts;
 use super::settings::Settings;
 use super::succession::Position;
 use super::topology::ClusterView;
@@ -77,6 +78,8 @@ pub enum Input {
     Promoted,
     /// An event from the connection of an atomic slot migration.
     Migration { job: JobId, event: ExportEvent },
+    /// The facts about each database. Sent before a placement message, and while a wish is open.
+    Databases(Vec<Facts>),
 }
 
 /// An operation that the state machine asks its driver to perform. Order matters.

@@ -13,6 +13,7 @@ use crate::cluster::io::Action;
 use crate::cluster::ownership::CommandReply;
 use crate::cluster::ownership::by_epoch::open_slots;
 use crate::cluster::ownership::slot_map;
+use crate::cluster::placement::Obstacle;
 use crate::cluster::topology::Audience;
 use crate::cluster::{migration, shard_bridge};
 use crate::resp::Value;
@@ -88,7 +89,16 @@ impl Machine {
             Admin::Report(topic) => return Ok(self.report().reply(*topic, audience)),
             Admin::Links => return Ok(bus.report_links(cx)),
             Admin::Replicas(node) => return self.report().replicas_reply(node, audience),
-            Admin::Migration(command) => return migration::run(&mut self.parts(), command),
+            Admin::Migration(command) => {
+                if let migration::Command::FromSource { client, message } = command {
+                    self.databases.on_source_message(cx, *client, message);
+                }
+                return migration::run(&mut self.parts(), command);
+            }
+            Admin::Database(command) => {
+                self.databases.run(cx, command)?;
+                cx.persisted.reply_at_once();
+            }
 
             Admin::AddSlots(slots) => slots::add_slots(cx, log, slots)?,
             Admin::DelSlots(slots) => slots::del_slots(cx, log, slots)?,
@@ -265,6 +275,7 @@ impl Machine {
         slot_map::unassign(&mut self.cx, &slots);
         open_slots::close_all(&mut self.cx);
         self.bus.forget_all(&mut self.cx);
+        self.databases.reset(&mut self.cx);
         self.cx.table.stop_attracting_replicas();
         if hard {
             self.cx.reset_identity();
@@ -306,6 +317,17 @@ impl Machine {
     /// The result of the CLUSTER REPLICATE that was waiting, once it has ended.
     pub fn take_departure(&mut self) -> Option<Result<(), AdminError>> {
         self.bridge.take_departure()
+    }
+
+    /// Whether a request for a placement is open, so that the driver must report the databases.
+    #[must_use]
+    pub fn has_placement_wishes(&self) -> bool {
+        self.databases.has_wishes()
+    }
+
+    /// The result of an operator's request for a placement, once its first version is chosen.
+    pub fn take_placement_answer(&mut self) -> Option<Result<(), Obstacle>> {
+        self.databases.take_answer()
     }
 
     /// The bus's part of an [`Observation`].

@@ -120,6 +120,11 @@ impl Machine {
         let Some(node) = node.filter(|node| messages::admits(&self.cx, node, &message)) else {
             return;
         };
+        if matches!(message.kind, shard::MessageKind::RequestVote { .. })
+            && self.cx.ignores_placement(node)
+        {
+            return;
+        }
         let (from, is_from_owner) = (node.id, node.is_voter());
         if messages::shows_missed_slots(&self.cx, node, &message) {
             self.follow_leader(from);

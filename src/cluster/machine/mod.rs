@@ -58,6 +58,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::context::{Announce, Context};
+use super::database_moves::{self, DatabaseMoves};
 use super::failover::{
     BrokenLink, Candidacy, FloorClock, Health, Lease, ManualFailover, ShardFailover, TakeoverWait,
 };
@@ -97,6 +98,7 @@ pub struct Machine {
     broken_link: BrokenLink,
     health: Health,
     tasks: Tasks,
+    databases: DatabaseMoves,
     is_shutting_down: bool,
     next_cron: Millis,
     cron_count: u64,
@@ -118,6 +120,8 @@ impl Machine {
             grants: BTreeMap::new(),
             bus_port: None,
             lineage: Lineage::default(),
+            placement: Default::default(),
+            placement_vote: Default::default(),
         });
         if saved.table.me().shard.is_none() {
             saved.table.set_shard_id(saved.table.my_id(), ReplId::random(&mut rng));
@@ -126,6 +130,7 @@ impl Machine {
         let wait = TakeoverWait::at_start(&saved.table);
         let mut machine = Machine {
             bridge: Bridge::open(&saved.hard_state),
+            databases: DatabaseMoves::open(std::mem::take(&mut saved.placement_vote)),
             cx: Context::new(settings, saved, rng, now),
             bus: Bus::new(wait.is_silent()),
             identity: IdentityCheck::default(),
@@ -190,7 +195,11 @@ impl Machine {
                 cx.drop_keys(dropped.iter().flat_map(SlotSet::iter));
                 self.announce_claims();
             }
-            Input::Migration { job, event } => export::on_event(&mut self.parts(), job, event),
+            Input::Migration { job, event } => {
+                self.databases.on_export_event(cx, job, &event);
+                export::on_event(&mut self.parts(), job, event);
+            }
+            Input::Databases(facts) => self.databases.set_facts(facts),
         }
         self.finish(out);
     }
@@ -198,6 +207,12 @@ impl Machine {
     fn parts(&mut self) -> Parts<'_> {
         let Machine { cx, bus, jobs, by_epoch, log, tasks, lease, .. } = self;
         Parts { cx, bus, jobs, by_epoch, log, tasks, lease }
+    }
+
+    fn database_parts(&mut self) -> (&mut DatabaseMoves, database_moves::Parts<'_>) {
+        let Machine { cx, bus, jobs, lease, databases, .. } = self;
+        let has_lease = !lease.is_expired() && cx.now < lease.until();
+        (databases, database_moves::Parts { cx, bus, jobs, has_lease })
     }
 
     fn reconfigure(&mut self, settings: Settings) {
@@ -225,6 +240,8 @@ impl Machine {
         if self.cx.take_stale_state() {
             self.health.update(&mut self.cx, &self.lease, &self.wait);
         }
+        let (databases, mut parts) = self.database_parts();
+        databases.advance(&mut parts);
         self.cx.save_what_changed(out);
         self.jobs.update_paused_slots(&mut self.cx, self.log.paused(), out);
         if self.cx.take_stale_view() {

@@ -13,6 +13,7 @@ use crate::cluster::gossip::{floors, removal};
 use crate::cluster::jobs::Jobs;
 use crate::cluster::migration::{grant, import};
 use crate::cluster::ownership::by_log::{self, claims};
+use crate::cluster::placement::Placement;
 use crate::cluster::topology::report::{LinkCounts, Report};
 use crate::cluster::topology::{ClusterView, Node, NodeIndex, NodeTable, ViewNode, nodes_conf};
 use crate::shard::slots::SlotState;
@@ -52,6 +53,7 @@ impl Machine {
             me: index_of(me.id).expect("this node is in the list"),
             my_primary: me.primary.and_then(index_of),
             oldest_release: self.cx.table.oldest_release(),
+            placement: self.databases.view(&self.cx),
             size: self.cx.table.size(),
             is_single_shard: self.cx.settings.single_shard,
             has_sole_owner: owners.iter().all(|it| *it == owners[0] && *it != NodeIndex::NONE),
@@ -141,6 +143,7 @@ impl Machine {
         if self.cx.settings.deployment.needs_node_majority() {
             nodes_conf::add_node_majorities(&mut text, &self.cx.table);
         }
+        nodes_conf::add_placement(&mut text, self.cx.placement(), self.databases.vote());
         text
     }
 
@@ -157,6 +160,22 @@ impl Machine {
     #[must_use]
     pub fn current_epoch(&self) -> Epoch {
         self.cx.current_epoch()
+    }
+
+    #[must_use]
+    pub fn placement(&self) -> &Arc<Placement> {
+        self.cx.placement()
+    }
+
+    /// Whether no placement can have been chosen that takes keys from this primary without its
+    /// knowledge. Only then may it delete the keys that it does not own.
+    #[must_use]
+    pub fn has_current_placement(&self, now: Millis) -> bool {
+        let mut others =
+            self.cx.table.iter().filter(|node| node.is_voter() && !node.is_me()).peekable();
+        let is_confirmed =
+            others.peek().is_none() || others.any(|node| node.gossip.has_sent_heartbeat);
+        is_confirmed && self.cx.is_ok() && !self.lease.is_expired() && now < self.lease.until()
     }
 
     #[must_use]

@@ -79,6 +79,10 @@ impl Machine {
                 }
             }
             (Some(sender), Body::Transfer(message)) => log.receive(cx, jobs, sender, message),
+            (Some(sender), Body::Placement(message)) => {
+                let (databases, mut parts) = self.database_parts();
+                databases.receive(&mut parts, sender, *message);
+            }
             (Some(_), Body::Module | Body::Unknown(_)) => {}
         }
     }

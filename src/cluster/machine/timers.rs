@@ -45,6 +45,7 @@ impl Machine {
         self.log.rewind(now);
         self.lease.rewind(now, self.cx.settings.node_timeout);
         self.tasks.rewind(now);
+        self.databases.rewind(now);
     }
 
     fn cron(&mut self) {

@@ -1,10 +1,10 @@
 //! The migration commands of operators, sources and primaries, parsed from their arguments.
 
+use super::SourceMessage;
 use crate::base::number::parse_i64;
-use crate::base::{ConfigEpoch, JobId, NodeId, Slot, SlotSet};
+use crate::base::{JobId, NodeId, Slot, SlotSet};
 use crate::cluster::error::{AdminError, JobError};
 use crate::cluster::io::{ImportEvent, all_of};
-use crate::shard::slots::TransferId;
 
 /// The slots that MIGRATESLOTS sends to one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -15,23 +15,6 @@ pub struct Block {
     pub target: String,
     /// The name of the migration; `None` for a random one.
     pub name: Option<JobId>,
-}
-
-/// A control message from the source of a migration.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum SourceMessage {
-    Ack,
-    SnapshotEof,
-    /// The source has sent its last change, and all changes are durable here.
-    Paused,
-    /// The source's config epoch. The target must claim the slots with a higher one.
-    Epoch(ConfigEpoch),
-    /// The ownership transfer that the grant belongs to.
-    Transfer(TransferId),
-    /// The source has granted the slots, and this node's replicas know of it.
-    Granted,
-    /// The source has disconnected, or one of its commands has failed.
-    Broken(String),
 }
 
 /// A CLUSTER subcommand about migrations.

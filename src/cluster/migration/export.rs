@@ -4,8 +4,10 @@ use tracing::warn;
 
 use super::command::Block;
 use super::{Parts, grant};
+use crate::base::Places;
 use crate::base::{JobId, NodeId, Slot, SlotSet};
 use crate::cluster::context::Context;
+use crate::cluster::database_moves::check_migration;
 use crate::cluster::error::JobError;
 use crate::cluster::io::{ExportCommand, ExportEvent, Order, Route, Stage, all_of};
 use crate::cluster::jobs::{Job, Jobs, Side};
@@ -75,6 +77,9 @@ fn target_of(cx: &Context, name: &str) -> Result<NodeId, JobError> {
     if twins::is_twin(cx, id) {
         return Err(JobError::SameShardId);
     }
+    if id != cx.my_id() {
+        check_migration(cx, id)?;
+    }
     if id == cx.my_id() { Err(JobError::ToMyself) } else { Ok(id) }
 }
 
@@ -91,7 +96,8 @@ fn begin_export(cx: &mut Context, jobs: &mut Jobs, block: &Block, target: NodeId
 pub(super) fn route_to(cx: &Context, other: NodeId, ranges: Vec<(Slot, Slot)>) -> Option<Route> {
     let address = &cx.table.get(other)?.gossip.address;
     let (host, port) = (address.ip.clone(), address.client_port(cx.settings.tls_replication));
-    Some(Route { me: cx.my_id(), slots: all_of(&ranges), ranges, host, port })
+    let places = Places::of_slots(all_of(&ranges), cx.placement().whole());
+    Some(Route { me: cx.my_id(), places, move_version: None, ranges, host, port })
 }
 
 /// Handles an event from the connection of an export, or from a task's request for one.

@@ -2,12 +2,12 @@
 
 use tracing::{info, warn};
 
-use super::command::SourceMessage;
 use super::{Parts, export};
 use crate::base::{JobId, Slot, SlotSet};
 use crate::cluster::context::Context;
+use crate::cluster::database_moves::check_migration;
 use crate::cluster::error::JobError;
-use crate::cluster::io::{ImportEvent, Order, Stage, TargetMessage};
+use crate::cluster::io::{ImportEvent, Order, SourceMessage, Stage, TargetMessage};
 use crate::cluster::jobs::{self, Job, Jobs, Side};
 use crate::cluster::ownership::ByLog;
 use crate::cluster::ownership::by_epoch::open_slots;
@@ -41,6 +41,7 @@ pub(super) fn establish(parts: &mut Parts<'_>, job: Job, slots: SlotSet) -> Resu
     if twins::is_twin(cx, source) {
         return Err(JobError::SameShardId);
     }
+    check_migration(cx, source)?;
     if slots.iter().any(|slot| cx.table.owner_id(slot) != Some(source)) {
         return Err(JobError::OtherOwner);
     }

@@ -27,7 +27,7 @@ mod task;
 mod tests;
 
 pub(super) use self::command::read_slot;
-pub use self::command::{Command, Fields, SourceMessage};
+pub use self::command::{Command, Fields};
 pub(super) use self::task::Tasks;
 use super::context::Context;
 use super::error::AdminError;
@@ -36,8 +36,8 @@ use super::failover::Lease;
 use super::frame::NodeFlags;
 use super::gossip::Bus;
 pub use super::io::{
-    ExportCommand, ExportEvent, ImportEvent, Order, PausedSlots, Progress, Route, Stage,
-    TargetMessage, all_of,
+    ExportCommand, ExportEvent, ImportEvent, Order, PausedSlots, Progress, Route, SourceMessage,
+    Stage, TargetMessage, all_of,
 };
 use super::jobs::{Job, Jobs, Side};
 use super::ownership::{ByEpoch, ByLog};

@@ -49,6 +49,7 @@ pub(super) fn send_shard_message(cx: &mut Context, bus: &Bus, to: NodeId, messag
         return;
     };
     let Some(link) = node.gossip.outbound.filter(|_| !bus.is_silent()) else { return };
+    bus.send_placement_first(cx, link);
     let mut frame = Frame { header: send::header(cx), body: Body::ShardMessage(message) };
     if cx.member().is_persisted {
         cx.emit(Action::Send { link, frame: frame.encode() });

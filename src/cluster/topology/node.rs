@@ -124,6 +124,8 @@ pub struct GossipState {
     pub has_sent_heartbeat: bool,
     /// `None` until the peer has announced its release, or has answered a ping without one.
     pub release: Option<Release>,
+    /// The version of the placement in its latest header.
+    pub placement_version: u64,
     /// The latest lease that this node granted for that node's slots.
     pub lease_grant: Option<LeaseGrant>,
     /// Its latest frame claimed slots as a primary, whether or not the claim is valid.
@@ -238,6 +240,12 @@ impl Node {
         times
             .chain(self.gossip.failure_reports.values_mut())
             .for_each(|time| *time = (*time).min(now));
+    }
+
+    /// Whether it is known to run Redis, Valkey or a release without placements.
+    #[must_use]
+    pub fn lacks_placements(&self) -> bool {
+        self.gossip.release == Some(Release::V0_7)
     }
 
     /// Whether it is a primary with slots. Only such nodes' votes and failure reports count.

@@ -12,6 +12,7 @@ use super::report::Report;
 use super::state::{State, Why};
 use crate::base::{JobId, NodeId, Release, Slot, SlotSet};
 use crate::cluster::frame::NodeFlags;
+use crate::cluster::placement::PlacementView;
 
 /// A node's position in [`ClusterView::nodes`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -94,6 +95,7 @@ pub struct ClusterView {
     /// The oldest release that a node may run. Code that needs a later one on other nodes falls
     /// back while this is too old.
     pub oldest_release: Release,
+    pub placement: PlacementView,
     /// The number of primaries with slots.
     pub size: usize,
     /// `cluster-single-shard`: the keys of a request may be in any slots.
@@ -154,10 +156,36 @@ impl ClusterView {
         self.is_mine(slot) || self.owner(slot).is_some_and(|owner| Some(owner) == self.my_primary)
     }
 
+    /// Whether this node has no use for a routing slot's keys any more. A replica never empties a
+    /// slot on its own: it keeps the keys that its primary has.
+    #[must_use]
+    pub fn has_lost(&self, slot: Slot) -> bool {
+        let is_coming = self.importing_from(slot).is_some() || self.arriving.contains(slot);
+        self.my_primary.is_none() && !self.is_mine(slot) && !is_coming && !self.held.contains(slot)
+    }
+
+    /// Whether a finished move has left the keys of a database that hash to `slot` on this primary.
+    #[must_use]
+    pub fn is_leftover(&self, db: u8, slot: Slot) -> bool {
+        let slot = self.placement.routing_slot(db, slot);
+        self.placement.moved.contains(db)
+            && !self.placement.is_moving(db)
+            && self.state == State::Ok
+            && self.owner(slot).is_some()
+            && self.has_lost(slot)
+    }
+
+    /// Whether this node's shard has the keys of a database that hash to `slot`.
+    #[must_use]
+    pub fn has_keys_of(&self, db: u8, slot: Slot) -> bool {
+        self.is_of_my_shard(self.placement.routing_slot(db, slot))
+    }
+
     /// Whether this node's shard takes part in a slot migration of either kind.
     #[must_use]
     pub fn has_migration(&self) -> bool {
         self.is_exporting
+            || (self.placement.chosen.open.is_some() && !self.has_sole_owner)
             || !(self.migrating.is_empty() && self.importing.is_empty() && self.arriving.is_empty())
     }
 

@@ -16,6 +16,7 @@ pub enum Ownership {}
 pub enum SlotMap {}
 pub enum ShardBridge {}
 pub enum Failover {}
+pub enum DatabaseMoves {}
 
 /// Defines the constant `KEY` for the calling module and its children.
 macro_rules! declare_writer {

@@ -19,6 +19,8 @@ pub use self::protocol::{report_protocol_error, request_limits};
 use super::gateway::peer::NOT_PROVED;
 use super::{Ctx, Registered, Table, keys, permission, scripting};
 use crate::base::{Slot, same_bytes};
+use crate::cluster::state::State;
+use crate::commands::gateway::refusals::USES_DATA;
 use crate::keyspace::{Key, Keyspace};
 use crate::resp::RawRequest;
 use crate::spec::{CmdError, CmdResult, Flags, Plan};
@@ -195,7 +197,9 @@ pub fn under_locks(
     asked: AdmissionRequest<'_>,
     keys: &[Key<'_>],
 ) -> Result<(), Refusal> {
-    if node_state::can_skip_checks(cx, asked.flags) && routing::is_simply_served(cx, keys) {
+    if node_state::can_skip_checks(cx, asked.flags)
+        && routing::is_simply_served(cx, asked.flags, keys)
+    {
         return Ok(());
     }
     examine(cx, asked, keys)
@@ -209,6 +213,9 @@ fn examine(cx: &mut Ctx<'_>, asked: AdmissionRequest<'_>, keys: &[Key<'_>]) -> R
     // migrating or importing slot.
     if cx.settings.min_replicas_to_ack > 0 && asked.command.spec.plan == Plan::Transaction {
         flags.remove(Flags::MIGRATES);
+    }
+    if is_held(cx, flags, keys) {
+        return Err(Refusal::Paused);
     }
     let routed = match cx.is_sharded() && uses_other_database(cx, asked) {
         true => routing::check_across_databases(cx, flags, keys),
@@ -234,7 +241,7 @@ fn examine(cx: &mut Ctx<'_>, asked: AdmissionRequest<'_>, keys: &[Key<'_>]) -> R
 fn uses_other_database(cx: &Ctx<'_>, asked: AdmissionRequest<'_>) -> bool {
     cx.client.transaction.db.is_some_and(|db| db != cx.client.db)
         || with_queued(cx, asked)
-            .any(|(command, request)| cx.names_other_database(command, request))
+            .any(|(command, request)| cx.other_database(command, request).is_some())
 }
 
 /// A request, followed by the queued requests if it is EXEC.
@@ -258,6 +265,17 @@ fn flags_with_scripts(cx: &Ctx<'_>, asked: AdmissionRequest<'_>) -> Flags {
         .fold(Flags::OF_NONE, Flags::with)
 }
 
+/// Whether a request waits for the outcome of its database's move. While the cluster is down, it
+/// fails instead.
+fn is_held(cx: &Ctx<'_>, flags: Flags, keys: &[Key<'_>]) -> bool {
+    let uses_keys =
+        flags.intersects(USES_DATA) || !(keys.is_empty() || flags.contains(Flags::SHARD_CHANNELS));
+    uses_keys
+        && cx.view.is_some_and(|view| {
+            view.placement.held == Some(cx.client.db) && view.state == State::Ok
+        })
+}
+
 /// Whether a command touches slots that are paused for an ownership transfer. A write without keys
 /// may touch any slot.
 #[cold]
@@ -265,10 +283,16 @@ fn is_paused(cx: &Ctx<'_>, flags: Flags, keys: &[Key<'_>]) -> bool {
     let locked = cx.server.paused_slots.load();
     let writes = flags.intersects(Flags::WRITE.union(Flags::MAY_REPLICATE));
     let may_touch_any_key = flags.intersects(Flags::WRITE.union(Flags::NO_MANDATORY_KEYS));
-    let is_paused = |key: &Key<'_>| {
-        locked.all.contains(key.slot) || (writes && locked.writes.contains(key.slot))
-    };
-    if keys.is_empty() { writes && may_touch_any_key } else { keys.iter().any(is_paused) }
+    let is_paused = |slot| locked.all.contains(slot) || (writes && locked.writes.contains(slot));
+    let is_whole = cx.view.is_some_and(|view| view.placement.whole.contains(cx.client.db));
+    let uses_home = is_whole
+        && !flags.contains(Flags::SHARD_CHANNELS)
+        && (!keys.is_empty() || flags.intersects(USES_DATA));
+    (uses_home && is_paused(Slot::HOME))
+        || match keys {
+            [] => writes && may_touch_any_key,
+            _ => !uses_home && keys.iter().any(|key| is_paused(key.slot)),
+        }
 }
 
 /// Hashes the request's keys and appends them to the batch's keys.

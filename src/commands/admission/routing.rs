@@ -12,16 +12,21 @@ use crate::base::Slot;
 use crate::cluster::redirect::{Refusal, decide};
 use crate::cluster::state::State;
 use crate::cluster::{ClientRouting, ClusterView, KeyPresence, RoutingFlags};
+use crate::commands::gateway::gathering::{PLACEMENT_CHANGED, SHARD_CHANNEL};
+use crate::commands::gateway::refusals::USES_DATA;
 use crate::commands::{CallContext, Ctx};
 use crate::keyspace::Key;
 use crate::spec::{CmdError, CmdResult, Flags};
 use crate::state::ClientFlags;
+use crate::state::clients::client::Client;
 use crate::state::clients::client::Selection;
 use crate::state::conditions::Condition;
 
 const UNRESOLVED: CmdError = CmdError::text(
     "TRYAGAIN The migration of this key was interrupted, and its target has not answered yet",
 );
+const HELD: CmdError = CmdError::text("TRYAGAIN The database is moving to another shard");
+const NOT_IMPORTED: CmdError = CmdError::text("ERR The import of this connection has ended");
 const OTHER_DATABASES_GONE: CmdError =
     CmdError::text("ERR The other databases were turned off, so only database 0 is left: SELECT 0");
 const DATABASE_GONE: CmdError =
@@ -36,15 +41,18 @@ const EXPIRY_PAUSED: CmdError = CmdError::text(
 /// MOVED, ASK, TRYAGAIN, CROSSSLOT or CLUSTERDOWN.
 #[inline]
 pub fn check(cx: &mut Ctx<'_>, flags: Flags, keys: &[Key<'_>]) -> CmdResult<()> {
-    if is_simply_served(cx, keys) { Ok(()) } else { decide_slowly(cx, flags, keys) }
+    if is_simply_served(cx, flags, keys) { Ok(()) } else { decide_slowly(cx, flags, keys) }
 }
 
-/// Whether this node serves every request with these keys, regardless of its flags.
+/// Whether this node serves a request with these keys, whatever state their slots are in.
 #[inline]
-pub(super) fn is_simply_served(cx: &Ctx<'_>, keys: &[Key<'_>]) -> bool {
+pub(super) fn is_simply_served(cx: &Ctx<'_>, flags: Flags, keys: &[Key<'_>]) -> bool {
     let Some(view) = cx.view else { return true };
     if matches!(cx.client.selection, Selection::Refused { is_counted: false, .. }) {
         return false;
+    }
+    if view.placement.special.contains(cx.client.db) {
+        return !flags.contains(Flags::SHARD_CHANNELS) && is_simply_whole(cx, view, keys);
     }
     let has_database = u32::from(cx.client.db) < cx.settings.cluster_databases;
     let [first, rest @ ..] = keys else { return has_database || !cx.is_sharded() };
@@ -54,6 +62,17 @@ pub(super) fn is_simply_served(cx: &Ctx<'_>, keys: &[Key<'_>]) -> bool {
     };
     let down = cx.conditions.contains(Condition::CLUSTER_DOWN);
     !down && together && view.is_simply_mine(first.slot)
+}
+
+/// As [`is_simply_served`], in a database that is whole or moving.
+#[inline(never)]
+fn is_simply_whole(cx: &Ctx<'_>, view: &ClusterView, keys: &[Key<'_>]) -> bool {
+    let is_one_slot = || keys.iter().all(|key| key.slot == keys[0].slot);
+    view.placement.is_undivided(cx.client.db)
+        && !cx.conditions.contains(Condition::CLUSTER_DOWN)
+        && view.is_simply_mine(Slot::HOME)
+        && usize::from(cx.client.db) < cx.databases()
+        && (cx.serves_gateway() || is_one_slot())
 }
 
 #[cold]
@@ -104,9 +123,22 @@ fn check_in(
     if uses_database && usize::from(cx.client.db) >= cx.databases() {
         return Err(if cx.databases() == 1 { OTHER_DATABASES_GONE } else { DATABASE_GONE });
     }
-    let is_arriving = |key: &Key<'_>| view.arriving.contains(key.slot);
-    if cx.client.flags.contains(ClientFlags::IMPORTS) && keys.iter().all(is_arriving) {
-        return Ok(());
+    if cx.client.flags.contains(ClientFlags::IMPORTS) {
+        if is_imported(view, cx.client, keys) {
+            return Ok(());
+        }
+        // A later move may have brought the keys of an aborted one.
+        if view.placement.chosen.version > 0 {
+            return Err(NOT_IMPORTED);
+        }
+    }
+    let names_keys =
+        !keys.is_empty() && (flags.intersects(USES_DATA) || !flags.contains(Flags::SHARD_CHANNELS));
+    if names_keys && view.placement.held == Some(cx.client.db) && view.state == State::Ok {
+        return Err(HELD);
+    }
+    if names_keys && view.placement.whole.contains(cx.client.db) && !view.is_single_shard {
+        return check_at_home(view, cx, flags, keys);
     }
     if is_unresolved(view, cx, flags, keys) {
         return Err(UNRESOLVED);
@@ -117,12 +149,77 @@ fn check_in(
     let decision =
         decide(view, slots, routing_flags(flags) | more, client, || key_presence(db, keys));
     let Err(refusal) = decision else { return Ok(()) };
+    if refusal == Refusal::CrossSlot && may_have_been_whole(view, cx.client.db) {
+        return Err(cross_slot(cx));
+    }
     let is_ask = matches!(refusal, Refusal::Ask { .. });
     if is_ask && cx.settings.min_replicas_to_ack > 0 && view.my_primary.is_none() {
         delete_expired(cx, keys)?;
     }
     cx.effects.redirected = is_ask;
     Err(CmdError::owned(refusal.to_string()))
+}
+
+/// Whether the keys belong to the import that a connection brings.
+fn is_imported(view: &ClusterView, client: &Client, keys: &[Key<'_>]) -> bool {
+    let placement = &view.placement;
+    let is_moved =
+        placement.importers.contains(&client.shared.id) && placement.is_moving(client.db);
+    is_moved
+        || keys
+            .iter()
+            .all(|key| view.arriving.contains(placement.routing_slot(client.db, key.slot)))
+}
+
+/// Routes a request with keys in a whole database. A client of the own port keeps its slot map, so
+/// it gets ASK where MOVED would change that.
+fn check_at_home(
+    view: &ClusterView,
+    cx: &Ctx<'_>,
+    flags: Flags,
+    keys: &[Key<'_>],
+) -> CmdResult<()> {
+    let slot = keys[0].slot;
+    let is_gateway = is_for_gateway(cx);
+    if flags.contains(Flags::SHARD_CHANNELS) {
+        return Err(SHARD_CHANNEL);
+    }
+    let may_span = is_gateway && view.placement.is_undivided(cx.client.db);
+    if !may_span && keys.iter().any(|key| key.slot != slot) {
+        return Err(cross_slot(cx));
+    }
+    let decision =
+        decide(view, [Slot::HOME], routing_flags(flags), client_routing(cx), KeyPresence::default);
+    decision
+        .map_err(|refusal| match refusal {
+            Refusal::Moved { endpoint, port, .. } if !is_gateway => {
+                match view.owner(slot) == view.owner(Slot::HOME) {
+                    true => Refusal::Moved { slot, endpoint, port },
+                    false => Refusal::Ask { slot, endpoint, port },
+                }
+            }
+            refusal => refusal,
+        })
+        .map_err(|refusal| CmdError::owned(refusal.to_string()))
+}
+
+/// Whether a request is of a gateway's client, even if another connection has woken it.
+fn is_for_gateway(cx: &Ctx<'_>) -> bool {
+    cx.serves_gateway() || cx.client.shared.flags().contains(ClientFlags::GATEWAY)
+}
+
+fn may_have_been_whole(view: &ClusterView, db: u8) -> bool {
+    view.placement.special.contains(db) || view.placement.moved.contains(db)
+}
+
+/// The error for keys of several slots. A gateway sends them only if it takes the database for
+/// whole.
+fn cross_slot(cx: &Ctx<'_>) -> CmdError {
+    if is_for_gateway(cx) {
+        PLACEMENT_CHANGED
+    } else {
+        CmdError::owned(Refusal::CrossSlot.to_string())
+    }
 }
 
 /// Deletes expired keys before an ASK redirect, so that the replicas have the deletion before the

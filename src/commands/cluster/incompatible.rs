@@ -3,9 +3,11 @@
 use super::enabled;
 use crate::base::Millis;
 use crate::commands::{Args, Command, Ctx, Reply};
+use crate::keyspace::kept::{Categories, Category, KeptRules};
 use crate::resp::Encoder;
 use crate::spec::{Arity, CmdResult, CommandSpec, DatabaseUse, Flags, Group};
 use crate::state::metrics::incompatible::Entry;
+use std::collections::BTreeSet;
 
 pub const CLUSTER_INCOMPATIBLE: Command = Command::new(
     CommandSpec {
@@ -33,19 +35,28 @@ fn cluster_incompatible(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Repl
     let record = &cx.server.stats.incompatible;
     let since = record.reset_at().max(cx.server.identity.started);
     let entries = record.entries();
-    cx.out.map(2);
+    cx.out.map(3);
     write_number(cx.out, "observed-seconds", now.since(since).as_secs());
     cx.out.bulk(b"requests");
     cx.out.array(entries.len());
     for entry in &entries {
         write_entry(cx.out, entry, now, shows_keys);
     }
+    // A restart erases the record, but not the keys of a queue library.
+    let (keyspace, rules) = (&cx.server.keyspace, KeptRules::of(cx.settings));
+    let names = Categories::JOBS.with(Category::Named);
+    let has_queue = |db: &u8| rules.kept(keyspace, *db).sizes.sum(names).keys > 0;
+    let queues = keyspace.allocated_numbers().filter(has_queue);
+    let databases: BTreeSet<u8> = record.needing_whole().iter().chain(queues).collect();
+    cx.out.bulk(b"need-whole");
+    cx.out.array(databases.len());
+    databases.into_iter().for_each(|db| cx.out.int(db.into()));
     Ok(Reply::Written)
 }
 
 fn write_entry(out: &mut Encoder, entry: &Entry, now: Millis, shows_keys: bool) {
     let conflict = &entry.conflict;
-    out.map(10);
+    out.map(11);
     write_number(out, "count", entry.count);
     write_number(out, "seconds-ago", now.since(entry.latest).as_secs());
     write_number(out, "refused", entry.is_refused.into());
@@ -59,6 +70,7 @@ fn write_entry(out: &mut Encoder, entry: &Entry, now: Millis, shows_keys: bool) 
     out.bulk(b"keys");
     out.array(keys.len());
     keys.into_iter().for_each(|key| out.bulk(key));
+    write_number(out, "served-whole", conflict.is_served_whole.into());
 }
 
 fn write_number(out: &mut Encoder, name: &str, number: u64) {

@@ -39,7 +39,7 @@ fn cluster_countkeysinslot(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<R
     if waits_for_reservation(cx, slot) {
         return Ok(Reply::Written);
     }
-    let count = cx.db.all_slots(args.plan())?.slot_len(slot);
+    let (count, _) = cx.db.all_slots(args.plan())?.routed_size(cx.client.db, slot);
     other_databases::check_count(cx, args.plan(), slot, count)?;
     Ok(Reply::Int(count as i64))
 }
@@ -79,7 +79,7 @@ fn cluster_getkeysinslot(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Rep
     let out = &mut *cx.out;
     // Include expired keys: COUNTKEYSINSLOT counts them, and a slot cannot change its owner while
     // it contains any.
-    cx.db.all_slots(args.plan())?.each_in_slot(slot, count, |entry| {
+    cx.db.all_slots(args.plan())?.each_routed(slot, count, |entry| {
         out.bulk(entry.key());
         found += 1;
     });
@@ -184,8 +184,8 @@ fn trimslots(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
 fn delete_keys(cx: &mut Ctx<'_>, plan: Plan, slot: Slot) -> CmdResult<()> {
     let mut names: Vec<(u8, Box<[u8]>)> = Vec::new();
     cx.db.all_slots(plan)?.in_each_database(|all| {
-        if all.slot_len(slot) > 0 {
-            all.each_in_slot(slot, usize::MAX, |entry| names.push((all.db(), entry.key().into())));
+        if all.routed_size(all.db(), slot).0 > 0 {
+            all.each_routed(slot, usize::MAX, |entry| names.push((all.db(), entry.key().into())));
         }
     });
     for (db, name) in names {

@@ -7,7 +7,9 @@
 
 use std::sync::Arc;
 
+use super::placement;
 use super::{enabled, forward, may_move_slots, rest};
+use crate::base::Places;
 use crate::base::number::parse_i64;
 use crate::base::{ConfigEpoch, JobId, Slot};
 use crate::cluster::Admin;
@@ -217,6 +219,8 @@ fn cluster_syncslots(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> 
     enabled(cx)?;
     let message = match arg.to_ascii_lowercase().as_slice() {
         b"establish" => return establish(cx, args.plan(), more),
+        b"move" => return placement::establish(cx, args.plan(), more),
+        b"watch" => return placement::import_watch(cx, more),
         b"capa" => match capability(more) {
             Some(message) if cx.client.flags.contains(ClientFlags::IMPORTS) => message,
             _ => return Ok(Reply::Written), // Other capabilities are ignored.
@@ -280,16 +284,28 @@ fn establish(cx: &mut Ctx<'_>, plan: Plan, args: &[&[u8]]) -> CmdResult<Reply> {
 /// all its keys, and any node keeps those of slots without an owner.
 fn empty_foreign(cx: &mut Ctx<'_>, plan: Plan, slots: impl Iterator<Item = Slot>) -> CmdResult<()> {
     let Some(view) = cx.view.filter(|view| !view.node(view.me).is_replica) else { return Ok(()) };
-    let observers = Observers::of(cx.server, cx.settings);
     let is_foreign = |slot: &Slot| {
         view.owner(*slot).is_some_and(|owner| owner != view.me)
             && view.importing_from(*slot).is_none()
             && !view.arriving.contains(*slot)
     };
-    let mut all = cx.db.all_slots(plan)?;
-    for slot in slots.filter(is_foreign) {
-        observers::delete_slot(cx.server, observers, &mut all, slot, |table, _| drop(table));
+    // The cluster machine refuses the import during a move, whose keys must stay.
+    if view.placement.chosen.open.is_some() {
+        return Ok(());
     }
+    empty_places(
+        cx,
+        plan,
+        &Places::of_slots(slots.filter(is_foreign).collect(), view.placement.whole),
+    )
+}
+
+pub(super) fn empty_places(cx: &mut Ctx<'_>, plan: Plan, places: &Places) -> CmdResult<()> {
+    let (server, observers) = (cx.server, Observers::of(cx.server, cx.settings));
+    observers::delete_places(server, observers, &mut cx.db.all_slots(plan)?, places, |table, _| {
+        drop(table)
+    });
+    server.keyspace.hidden_slots().forget_evicted(places);
     Ok(())
 }
 
@@ -308,7 +324,12 @@ fn forward_control_message(cx: &mut Ctx<'_>, message: SourceMessage) -> CmdResul
             need.on_disk = is_synced && cx.server.aof.phase() == Phase::On;
             need.replicas = cx.settings.min_replicas_to_ack as usize;
             need.is_committed = need.replicas > 0;
-            if !is_last {
+            let is_move = placement::imported_move(cx).is_some();
+            if is_move {
+                placement::check_evictions(cx)?;
+            }
+            // A move has no grant that waits for the replicas.
+            if !is_last || is_move {
                 // Let the replicas catch up now: the grant will wait for them while clients are
                 // paused. No timeout ends this wait, so it must not need a replica that is lost.
                 need.connected_replicas =

@@ -8,6 +8,7 @@ mod members;
 mod migration;
 mod moves;
 mod other_databases;
+mod placement;
 mod report;
 mod scan;
 mod session;
@@ -55,6 +56,7 @@ pub const COMMANDS: &[&Command] = &[
     &report::CLUSTER_MYID,
     &report::CLUSTER_MYSHARDID,
     &report::CLUSTER_NODES,
+    &placement::CLUSTER_PLACE,
     &report::CLUSTER_REPLICAS,
     &members::CLUSTER_REPLICATE,
     &members::CLUSTER_RESET,
@@ -126,6 +128,10 @@ const HELP: &[&str] = &[
     "    <id> <ip:port> <flags> <master> <pings> <pongs> <epoch> <link> <slot> ...",
     "PAUSESLOTMIGRATIONS [<name> ...]",
     "    Pause slot migrations from this node.",
+    "PLACE <db> (WHOLE|SPREAD|AUTO)",
+    "    Declare a database whole on one shard, or spread over all.",
+    "PLACEMENT",
+    "    Return the placement of the databases.",
     "REPLICATE <node-id>",
     "    Configure current node as replica to <node-id>.",
     "REPLICATE NO ONE",

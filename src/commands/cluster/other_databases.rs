@@ -61,7 +61,7 @@ fn other_database(cx: &mut Ctx<'_>, plan: Plan, slot: Slot) -> CmdResult<Option<
     cx.db.all_slots(plan)?.in_each_database(|all| {
         let db = all.db();
         if db != 0 && found.is_none() {
-            all.each_in_slot(slot, 1, |_| found = Some(db));
+            all.each_routed(slot, 1, |_| found = Some(db));
         }
     });
     Ok(found)

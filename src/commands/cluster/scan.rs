@@ -45,6 +45,10 @@ pub const CLUSTERSCAN: Command = Command::new(
 );
 
 const MISMATCH: CmdError = CmdError::text("ERR Cursor slot mismatch with SLOT argument");
+const WHOLE: CmdError = CmdError::text(
+    "ERR The database is whole or moving: use SCAN on the gateway, or on the owner of slot 0",
+);
+
 /// The node name in a cursor whose position belongs to no node.
 const NO_NODE: &str = "0";
 /// The number of run ID digits that form a node name.
@@ -64,6 +68,10 @@ fn clusterscan(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     let slot = Slot::of(cursor);
     if options.slot.is_some_and(|only| only != slot) {
         return Err(MISMATCH);
+    }
+    if cx.is_sharded() && cx.view.is_some_and(|view| view.placement.special.contains(cx.client.db))
+    {
+        return Err(WHOLE);
     }
     routing::check_slot(cx, Flags::READONLY, slot)?;
     if cx.waits_for_reservation(Reservations::first) {

@@ -182,6 +182,7 @@ fn cluster_setslot(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     };
     if is_move {
         may_move_slots(cx)?;
+        super::placement::check_slot_move(cx, slot)?;
         if !cx.server.replication.is_replica() && cx.server.leases.time_to_last_expiry().is_some() {
             return Err(CmdError::text("TRYAGAIN A replica's read lease has not expired yet"));
         }
@@ -231,10 +232,11 @@ fn cluster_setslot(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
 fn empty_if_lost(cx: &mut Ctx<'_>, plan: Plan, slot: Slot) -> CmdResult<bool> {
     let server = cx.server;
     let observers = Observers::of(cx.server, cx.settings);
+    let skipped = cx.view.map(|view| view.placement.special).unwrap_or_default();
     let mut all = cx.db.all_slots(plan)?;
     let is_lost = server.cluster.as_ref().is_some_and(|it| server.garbage.take_lost_slot(it, slot));
     if is_lost {
-        observers::delete_slot(server, observers, &mut all, slot, |table, bytes| {
+        observers::delete_slot(server, observers, &mut all, (slot, skipped), |table, bytes| {
             server.garbage.enqueue(vec![Garbage::Table(table, bytes)]);
         });
         server.stats.reset_slot(slot);

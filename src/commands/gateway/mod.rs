@@ -3,6 +3,7 @@
 
 pub mod clients;
 pub mod cursor;
+pub mod gathering;
 pub mod local_reads;
 pub mod peer;
 pub mod refusals;
@@ -17,6 +18,7 @@ use crate::base::Slot;
 use crate::resp::RawRequest;
 use crate::spec::{CmdError, CmdResult, Flags, Properties, Route};
 use crate::state::Client;
+use crate::state::metrics::incompatible::Reason;
 
 pub const COMMANDS: &[&Command] = &[
     &peer::PEER,
@@ -29,6 +31,7 @@ pub const COMMANDS: &[&Command] = &[
     &peer::ACKS,
     &peer::MONITOR,
     &peer::TARGET,
+    &gathering::GATHER,
     &peer::TRUNK,
     &peer::REVOKE,
     &rename::ROOM,
@@ -133,6 +136,19 @@ pub(super) fn check_script_call(
     }
     if !cx.is_sharded() && cx.has_uncaught_conflict() {
         return Ok(());
+    }
+    if cx.is_undivided() && cx.is_sharded() {
+        if command.flags.contains(Flags::SHARD_CHANNELS) {
+            return cx.refuse_if_sharded(
+                Reason::AllShards,
+                command,
+                request,
+                gathering::SHARD_CHANNEL,
+            );
+        }
+        if !gathering::leaves_database(command) {
+            return Ok(());
+        }
     }
     match sharding::broken_by_call(command, request, declared) {
         Some((reason, error)) => cx.refuse_if_sharded(reason, command, request, error),

@@ -266,13 +266,21 @@ pub const NEXT: Command = Command::new(
     next,
 );
 
+/// The value of `unwatch` that also takes over the watches that have moved here for the client.
+pub const ADOPT_WATCHES: i64 = 2;
+
 /// Does what ASKING, CLIENT CACHING and UNWATCH do, without needing the user's permission for them.
 fn next(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     check_session(cx)?;
     cx.client.set(ClientFlags::ASKING_NEXT, args.int()? != 0);
     cx.client.set(ClientFlags::CACHING, args.int()? != 0);
-    if args.int()? != 0 {
+    let unwatch = args.int()?;
+    if unwatch != 0 {
         cx.end_transaction();
+    }
+    if unwatch == ADOPT_WATCHES {
+        cx.server.watches.adopt(&mut cx.client.watching, cx.client.shared.public_id());
+        cx.client.publish_watches();
     }
     let waited = args.int()?.unsigned_abs();
     cx.client.peer = (waited > 0).then(|| Box::new(Peer::Retrying(Millis(waited))));
@@ -403,7 +411,7 @@ pub const TARGET: Command = Command::new(
 pub const TARGET_FOUND: &[u8] = b"+FOUND\r\n";
 pub const TARGET_MISSING: &[u8] = b"+MISSING\r\n";
 
-fn check_session(cx: &mut Ctx<'_>) -> CmdResult<()> {
+pub(super) fn check_session(cx: &mut Ctx<'_>) -> CmdResult<()> {
     // The command only prepares a client's request, which must count once.
     cx.effects.calls = cx.effects.calls.saturating_sub(1);
     cx.client.flags.contains(ClientFlags::GATEWAY).then_some(()).ok_or(NOT_PROVED)

@@ -5,6 +5,7 @@
 //! The session is then *halted*: it refuses every request until PEER RESUME. Otherwise a later
 //! write could run before the retry of an earlier one.
 
+use super::gathering::PLACEMENT_CHANGED;
 use crate::base::{NodeId, Slot};
 use crate::cluster::ClusterView;
 use crate::cluster::state::State;
@@ -12,6 +13,7 @@ use crate::commands::admission::{AdmissionRequest, Refusal};
 use crate::commands::{Ctx, Registered};
 use crate::spec::{CmdError, Flags, Group, Properties, Route};
 use crate::state::ClientFlags;
+use crate::state::clients::watches::Name;
 use crate::state::conditions::Condition;
 
 /// The refusal of a request that has arrived behind another refusal.
@@ -60,17 +62,23 @@ fn obstacle(cx: &Ctx<'_>, asked: AdmissionRequest<'_>, has_keys: bool) -> Option
     let is_home = !cx.client.shared.is_gateway_link();
     // The router marks the requests that it gives to the home session for want of a primary.
     let is_stand_in = is_home && cx.client.peer.is_some();
+    let is_whole = view.placement.whole.contains(cx.client.db);
+    let is_mine = |name: &Name| {
+        view.is_simply_mine(view.placement.routing_slot(name.db, Slot::of(&name.key)))
+    };
     let needs_no_data = match asked.command.route {
         Route::Any | Route::ChannelOwners(_) => true,
         // With several shards, a script or transaction without keys cannot reach any.
-        Route::Keys | Route::Exec => cx.is_sharded() || !asked.flags.intersects(USES_DATA),
+        Route::Keys | Route::Exec => {
+            (cx.is_sharded() && !is_whole) || !asked.flags.intersects(USES_DATA)
+        }
         _ => false,
     };
     match asked.command.route {
         // A PEER command, or a change of the shared configuration.
         Route::Refused if !has_keys => None,
         _ if cx.client.flags.contains(ClientFlags::HALTED) => Some(HALTED),
-        _ if watched.any(|name| !view.is_simply_mine(Slot::of(&name.key))) => Some(MIGRATING),
+        _ if !watched.all(is_mine) => Some(MIGRATING),
         // EXEC is checked for its whole transaction.
         _ if has_keys || cx.client.flags.contains(ClientFlags::MULTI) => None,
         Route::Home | Route::Session | Route::Reset | Route::Ping | Route::Info | Route::Multi => {
@@ -92,6 +100,9 @@ fn obstacle(cx: &Ctx<'_>, asked: AdmissionRequest<'_>, has_keys: bool) -> Option
         // send old keys to the flushed target. The gateway retries after all shards have replied.
         Route::AllSlots(_) if is_first_write && view.is_importing_keys() => Some(MIGRATING),
         _ if needs_no_data => None,
+        Route::Keys | Route::Exec if is_whole && !view.is_mine(Slot::HOME) => {
+            Some(PLACEMENT_CHANGED)
+        }
         _ => (view.state != State::Ok && asked.flags.intersects(USES_DATA)).then_some(DOWN),
     }
 }

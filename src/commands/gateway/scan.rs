@@ -3,6 +3,7 @@
 use super::cursor::{Cursor, Forms};
 use super::refusals;
 use crate::base::Slot;
+use crate::cluster::ClusterView;
 use crate::commands::admission::routing;
 use crate::commands::scan::{Options, Page, process_of};
 use crate::commands::{Args, CallContext, Ctx, Reply, observers};
@@ -43,8 +44,13 @@ fn write_page(
         _ => (Cursor::read(cursor, Forms::of(view)), Forms::of(view)),
     };
     let first = cursor.slot;
-    routing::check_slot(cx, Flags::READONLY, first)?;
-    let last = view.end_of_own_range(first).ok_or(refusals::MIGRATING)?;
+    let db = cx.client.db;
+    let end_in = |view: &ClusterView| match view.placement.whole.contains(db) {
+        true => Slot::all().next_back().filter(|_| view.is_simply_mine(Slot::HOME)),
+        false => view.end_of_own_range(first),
+    };
+    routing::check_slot(cx, Flags::READONLY, view.placement.routing_slot(db, first))?;
+    let last = end_in(view).ok_or(refusals::MIGRATING)?;
     let process = process_of(server);
     let show = |entry: EntryRef<'_>| {
         if options.wants(entry.kind()) && options.matches(entry.key()) {
@@ -57,7 +63,7 @@ fn write_page(
     // The slots were locked after the view was loaded, so keys may have left in between.
     let latest = published.load();
     let visited = next.map_or(last, |(slot, _)| slot);
-    if latest.version != view.version && latest.end_of_own_range(first) < Some(visited) {
+    if latest.version != view.version && end_in(&latest) < Some(visited) {
         return Err(refusals::MIGRATING);
     }
     let next = next.or(Slot::new(last.number() + 1).map(|slot| (slot, 0)));

@@ -7,6 +7,7 @@
 //! If the node serves the whole scope, its reply is the command's. Otherwise the reply is a pair:
 //! an array with the served scope and the remaining ones, and the command's reply.
 
+use super::gathering::PLACEMENT_CHANGED;
 use super::refusals;
 use crate::base::{NodeId, Slot, SlotSet};
 use crate::cluster::ClusterView;
@@ -26,6 +27,9 @@ pub struct Scope {
     /// This node has run the request while it was migrating these slots key by key, so their
     /// targets must run it too.
     source: Option<NodeId>,
+    /// The version of the gateway's placement. The parts of a request must all meet the same one,
+    /// or a database could move between two of them.
+    placement: u64,
 }
 
 /// What a request does with a slot that migrates key by key, and so has keys on two nodes.
@@ -66,12 +70,17 @@ pub struct Division {
 impl Scope {
     /// `None` without slots.
     #[must_use]
-    pub fn new(slots: SlotSet) -> Option<Scope> {
-        Scope::after(None, slots)
+    pub fn new(slots: SlotSet, placement: u64) -> Option<Scope> {
+        (!slots.is_empty()).then_some(Scope { slots, source: None, placement })
     }
 
-    fn after(source: Option<NodeId>, slots: SlotSet) -> Option<Scope> {
-        (!slots.is_empty()).then_some(Scope { slots, source })
+    fn after(&self, source: Option<NodeId>, slots: SlotSet) -> Option<Scope> {
+        Scope::new(slots, self.placement).map(|scope| Scope { source, ..scope })
+    }
+
+    #[must_use]
+    pub fn placement(&self) -> u64 {
+        self.placement
     }
 
     #[must_use]
@@ -84,12 +93,13 @@ impl Scope {
         self.slots.iter().next().expect("a scope has a slot")
     }
 
-    /// The length of the source's ID in one byte, that ID, and the first and last slot of each
-    /// range in two bytes each.
+    /// The length of the source's ID in one byte, that ID, the placement's version in eight bytes,
+    /// and the first and last slot of each range in two bytes each.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = vec![if self.source.is_some() { ID_LEN as u8 } else { 0 }];
         bytes.extend(self.source.iter().flat_map(|id| id.to_text()));
+        bytes.extend(self.placement.to_be_bytes());
         let ends = self.slots.ranges().flat_map(|range| [range.start, range.end - 1]);
         bytes.extend(ends.flat_map(|slot| (slot as u16).to_be_bytes()));
         bytes
@@ -100,10 +110,12 @@ impl Scope {
         let (&id_len, rest) = bytes.split_first()?;
         let (id, ranges) = rest.split_at_checked(id_len.into())?;
         let source = if id.is_empty() { None } else { Some(NodeId::from_text(id).ok()?) };
+        let (placement, ranges) = ranges.split_first_chunk()?;
         let (ranges, []) = ranges.as_chunks::<4>() else { return None };
         let slot = |bytes| Slot::new(u16::from_be_bytes(bytes));
         let ranges = ranges.iter().map(|&[a, b, c, d]| slot([a, b]).zip(slot([c, d])));
-        Scope::after(source, SlotSet::from_ranges(ranges.collect::<Option<Vec<_>>>()?))
+        let slots = SlotSet::from_ranges(ranges.collect::<Option<Vec<_>>>()?);
+        Scope::new(slots, u64::from_be_bytes(*placement)).map(|scope| Scope { source, ..scope })
     }
 
     /// Divides the scope on the node `me`.
@@ -135,8 +147,8 @@ impl Scope {
         if others.contains(self.first_slot()) {
             return Err(Obstacle::Moving);
         }
-        let served = Scope { slots: self.slots.without(&others), source: self.source };
-        let rest = [Scope::after(self.source, others), Scope::after(Some(me), migrating)];
+        let served = Scope { slots: self.slots.without(&others), ..*self };
+        let rest = [self.after(self.source, others), self.after(Some(me), migrating)];
         Ok(Division { served, rest: rest.into_iter().flatten().collect() })
     }
 }
@@ -159,11 +171,21 @@ pub(in crate::commands) fn serve<'c>(
     open_slots: OpenSlots,
     run: impl FnOnce(&mut Ctx<'c>, Option<&SlotSet>) -> CmdResult<Reply>,
 ) -> CmdResult<Reply> {
+    serve_in(cx, Some(cx.client.db), open_slots, run)
+}
+
+/// As [`serve`], for a command on one database or on all.
+pub(in crate::commands) fn serve_in<'c>(
+    cx: &mut Ctx<'c>,
+    db: Option<u8>,
+    open_slots: OpenSlots,
+    run: impl FnOnce(&mut Ctx<'c>, Option<&SlotSet>) -> CmdResult<Reply>,
+) -> CmdResult<Reply> {
     let Some(Narrowing::Scope(encoded)) = cx.client.narrowing.as_deref() else {
         return run(cx, None);
     };
     let scope = Scope::decode(encoded).ok_or(CmdError::Syntax)?;
-    let (division, version) = match divide_now(cx, &scope, open_slots) {
+    let (division, version) = match divide_now(cx, db, &scope, open_slots) {
         Ok(divided) => divided,
         Err(error) => return refuse(cx, error),
     };
@@ -188,15 +210,26 @@ fn refuse(cx: &mut Ctx<'_>, error: CmdError) -> CmdResult<Reply> {
 }
 
 /// Divides a scope by the latest view, and returns that view's version too.
-fn divide_now(cx: &Ctx<'_>, scope: &Scope, open_slots: OpenSlots) -> CmdResult<(Division, u64)> {
+fn divide_now(
+    cx: &Ctx<'_>,
+    db: Option<u8>,
+    scope: &Scope,
+    open_slots: OpenSlots,
+) -> CmdResult<(Division, u64)> {
     let first = scope.first_slot();
     routing::check_slot(cx, Flags::READONLY, first)?;
     // The node publishes a granted slot's new owner before it ends the slot's pause.
     let granted = &cx.server.paused_slots.load().all;
     let view = cx.server.cluster.as_ref().ok_or(CmdError::ClusterDisabled)?.load();
-    let standing = |slot| match granted.contains(slot) || cx.server.keyspace.is_hidden(slot) {
-        true => Standing::Elsewhere,
-        false => standing_in(&view, slot),
+    if view.placement.chosen.version != scope.placement {
+        return Err(PLACEMENT_CHANGED);
+    }
+    let standing = |slot| {
+        let slot = db.map_or(slot, |db| view.placement.routing_slot(db, slot));
+        match granted.contains(slot) || view.arriving.contains(slot) {
+            true => Standing::Elsewhere,
+            false => standing_in(&view, slot),
+        }
     };
     match scope.divide(view.my_id(), open_slots, standing) {
         Ok(division) => Ok((division, view.version)),
@@ -230,7 +263,10 @@ mod tests {
     #[test]
     fn scope_survives_its_encoding_and_bad_bytes_are_none() {
         for source in [None, Some(ids()[0])] {
-            let scope = Scope::after(source, slots(&[0, 1, 7, 16_383])).unwrap();
+            let scope = Scope::new(slots(&[0]), 3)
+                .unwrap()
+                .after(source, slots(&[0, 1, 7, 16_383]))
+                .unwrap();
             assert_eq!(Scope::decode(&scope.encode()), Some(scope));
         }
         let bad: [&[u8]; 6] =
@@ -243,10 +279,10 @@ mod tests {
         let [source, target] = ids();
         let on_source =
             |slot: Slot| [Standing::Owned, Standing::Migrating, Standing::Elsewhere][slot.index()];
-        let scope = Scope::new(slots(&[0, 1, 2])).unwrap();
+        let scope = Scope::new(slots(&[0, 1, 2]), 7).unwrap();
         let counted = scope.divide(source, OpenSlots::Wait, on_source).unwrap();
         assert_eq!(counted.served.slots, slots(&[0]));
-        assert_eq!(counted.rest, [Scope::new(slots(&[1, 2])).unwrap()]);
+        assert_eq!(counted.rest, [Scope::new(slots(&[1, 2]), 7).unwrap()]);
         let again = counted.rest[0].divide(source, OpenSlots::Wait, on_source);
         assert_eq!(again.err(), Some(Obstacle::Moving));
 

@@ -2,7 +2,9 @@
 //! breaks one is [recorded](crate::state::metrics::incompatible), and refused unless the cluster is
 //! a single shard. `gateway::plan::sharding` has the rules that a gateway applies before it sends.
 
+use super::gathering;
 use crate::base::Slot;
+use crate::cluster::placement::Gathering;
 use crate::commands::admission::each_routed_key;
 use crate::commands::scripting::cache::{digest, parse_sha};
 use crate::commands::scripting::stepwise::cleanup_by;
@@ -32,7 +34,8 @@ pub fn conflict_of(
     command: &'static Registered,
     request: RawRequest<'_>,
 ) -> Conflict {
-    let conflict = Conflict::new(reason, command.spec.name, keys_of(command, request));
+    let mut conflict = Conflict::new(reason, command.spec.name, keys_of(command, request));
+    conflict.is_served_whole &= !gathering::leaves_database(command);
     let sha = match command.spec {
         spec if spec.has(Properties::RUNS_TEXT) => Some(digest(request.arg(1))),
         spec if spec.has(Properties::RUNS_DIGEST) => parse_sha(request.arg(1)),
@@ -94,7 +97,7 @@ pub(super) fn lists_slot(
 fn missed_by(command: &Registered, request: RawRequest<'_>) -> Missed {
     match cleanup_by(command) {
         Some(Cleanup::Deletion) => Missed::Deletions(request.arg(1).into()),
-        None if !command.flags.contains(Flags::WRITE) => Missed::Reads,
+
         _ => Missed::Other,
     }
 }
@@ -119,14 +122,49 @@ impl Ctx<'_> {
         request: RawRequest<'_>,
         error: CmdError,
     ) -> CmdResult<()> {
-        let refusal = self.is_sharded().then_some(error);
-        if self.serves_gateway() {
-            let conflict = conflict_of(reason, command, request);
-            if self.within == CallContext::Script {
-                self.note_missed(missed_by(command, request), &conflict, refusal.as_ref());
-            }
-            self.note_conflict(conflict, refusal.as_ref());
+        if !self.serves_gateway() {
+            return if self.is_sharded() { Err(error) } else { Ok(()) };
         }
+        let conflict = conflict_of(reason, command, request);
+        if conflict.is_served_whole && self.is_sharded() && self.is_undivided() {
+            return Ok(());
+        }
+        let db = (self.within == CallContext::Script).then_some(self.client.db);
+        self.refuse_conflict(Conflict { db, ..conflict }, command, request, error)
+    }
+
+    /// As [`Ctx::refuse_if_sharded`], for a conflict that the database's placement does not
+    /// resolve.
+    pub(super) fn refuse_conflict(
+        &mut self,
+        conflict: Conflict,
+        command: &'static Registered,
+        request: RawRequest<'_>,
+        error: CmdError,
+    ) -> CmdResult<()> {
+        if !self.serves_gateway() {
+            return Err(error);
+        }
+        let gathering = self.gathering_for(&conflict);
+        let error = gathering::explain(error, conflict.db.unwrap_or(self.client.db), &gathering);
+        match (self.within, gathering) {
+            // A script gathers only at its end, because it may do without the command.
+            (CallContext::Script, _) => {
+                let refusal = self.is_sharded().then_some(&error);
+                self.note_missed(missed_by(command, request), &conflict, refusal);
+            }
+            (CallContext::TopLevel, Gathering::Waits) => {
+                gathering::request(self.server, self.client, &conflict);
+                return Err(gathering::GATHERING);
+            }
+            (CallContext::Transaction, Gathering::Waits) => {
+                gathering::request(self.server, self.client, &conflict);
+                return Err(gathering::after_gathering(&error));
+            }
+            _ => {}
+        }
+        let refusal = self.is_sharded().then_some(error);
+        self.note_conflict(conflict, refusal.as_ref());
         refusal.map_or(Ok(()), Err)
     }
 

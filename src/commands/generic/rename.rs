@@ -136,6 +136,7 @@ fn copy(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     if db == cx.db.db() && from.bytes == to.bytes {
         return Err(SAME_OBJECT);
     }
+    cx.check_placement(db, args.command(), args.request())?;
     cx.db.bind(db, &mut to);
     // Record the access first, because the copy inherits the LRU/LFU metadata.
     let bytes = cx.db.read(&from).map_or(0, |entry| entry.total_bytes());
@@ -189,6 +190,7 @@ fn move_key(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     if db == cx.db.db() {
         return Err(SAME_OBJECT);
     }
+    cx.check_placement(db, args.command(), args.request())?;
     let there = cx.db.key_in(db, key.bytes);
     let Some(bytes) = cx.db.write(&key).map(|entry| entry.total_bytes()) else {
         return Ok(Reply::Flag(false));

@@ -13,6 +13,7 @@ use bytes::Bytes;
 use super::{Ctx, tracking};
 use crate::base::Millis;
 use crate::base::Slot;
+use crate::base::{DatabaseSet, Places};
 use crate::config::Settings;
 use crate::keyspace::samples::{KeyEvent, is_sample_due};
 use crate::keyspace::{AllSlots, Key, LockedSlots, Place, SideEffectKind, Table};
@@ -365,34 +366,69 @@ fn report_slot_key_deleted(server: &Server, observers: Observers, place: Place, 
     }
 }
 
-/// Empties a slot in every database, and reports the deletion of its keys. `free` gets each table,
+/// Empties the places of a set, and reports the deletion of their keys. `free` gets each table,
 /// with its bytes. Returns the number of keys that were reported to an observer. No other command
-/// may change the slot's keys meanwhile.
+/// may change those keys meanwhile.
+pub fn delete_places(
+    server: &Server,
+    observers: Observers,
+    all: &mut AllSlots<'_, '_>,
+    places: &Places,
+    mut free: impl FnMut(Table, u64),
+) -> usize {
+    let mut reported = 0;
+    all.in_each_database(|all| {
+        let db = all.db();
+        let slots = match places.whole.contains(db) {
+            true => all.keyspace().occupied_slots(db),
+            false => places.slots.clone(),
+        };
+        for slot in slots.iter().filter(|slot| places.contains(db, *slot)) {
+            reported += delete_selected(server, observers, all, slot, &mut free);
+        }
+    });
+    reported
+}
+
+/// As [`delete_places`], for a slot of the databases that are not `skipped`.
 pub fn delete_slot(
+    server: &Server,
+    observers: Observers,
+    all: &mut AllSlots<'_, '_>,
+    (slot, skipped): (Slot, DatabaseSet),
+    mut free: impl FnMut(Table, u64),
+) -> usize {
+    let mut reported = 0;
+    all.in_each_database(|all| {
+        if !skipped.contains(all.db()) {
+            reported += delete_selected(server, observers, all, slot, &mut free);
+        }
+    });
+    reported
+}
+
+/// As [`delete_places`], for a slot of the selected database.
+pub fn delete_selected(
     server: &Server,
     observers: Observers,
     all: &mut AllSlots<'_, '_>,
     slot: Slot,
     mut free: impl FnMut(Table, u64),
 ) -> usize {
+    let (keys, bytes) = all.selected_size(slot);
+    if keys == 0 {
+        return 0;
+    }
     let is_observed =
         observers.intersects(Observers::LOGGED | Observers::TRACKED | Observers::WATCHED);
-    let mut reported = 0;
-    all.in_each_database(|all| {
-        let (keys, bytes) = all.selected_size(slot);
-        if keys == 0 {
-            return;
-        }
-        if is_observed {
-            let place = Place { db: all.db(), slot };
-            all.each_in_slot(slot, usize::MAX, |entry| {
-                report_slot_key_deleted(server, observers, place, entry.key());
-            });
-            reported += keys;
-        }
-        free(all.flush_slot(slot), bytes);
-    });
-    reported
+    if is_observed {
+        let place = Place { db: all.db(), slot };
+        all.each_in_slot(slot, usize::MAX, |entry| {
+            report_slot_key_deleted(server, observers, place, entry.key());
+        });
+    }
+    free(all.flush_slot(slot), bytes);
+    if is_observed { keys } else { 0 }
 }
 
 /// Reports expired elements that were removed from a collection. Call this with the key's slot

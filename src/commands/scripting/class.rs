@@ -46,10 +46,14 @@ pub struct Classifier<'a> {
 type Call<'a> = (usize, &'a [u8], Option<Arc<CachedScript>>);
 
 /// Whether the settings allow the optimistic class. In a cluster, a call that leaves its slot can
-/// fail anyway, because the other slot may be on another node.
-pub(super) fn may_be_optimistic(server: &Server, settings: &Settings) -> bool {
+/// fail anyway in a spread database, because the other slot may be on another node.
+pub(super) fn may_be_optimistic(server: &Server, settings: &Settings, db: u8) -> bool {
     match settings.script_locking {
-        ScriptLocking::Auto => server.cluster.is_some() && !settings.cluster_single_shard,
+        ScriptLocking::Auto => {
+            server.cluster.is_some()
+                && !settings.cluster_single_shard
+                && !server.keyspace.hidden_slots().is_whole(db)
+        }
         ScriptLocking::Strict => false,
         ScriptLocking::Optimistic => true,
     }
@@ -60,6 +64,7 @@ impl<'a> Classifier<'a> {
     pub fn plan(
         &mut self,
         (server, settings, table): (&Server, &Settings, &Table),
+        db: u8,
         command: &Registered,
         request: RawRequest<'a>,
     ) -> CallPlan {
@@ -86,7 +91,7 @@ impl<'a> Classifier<'a> {
             self.latest = Some((command.index, name, script));
         }
         let Some((_, _, Some(script))) = &self.latest else { return OPEN };
-        let needs_token = is_open(script, request, may_be_optimistic(server, settings));
+        let needs_token = is_open(script, request, may_be_optimistic(server, settings, db));
         CallPlan { needs_token, is_quick: script.profile.is_quick() }
     }
 }

@@ -163,6 +163,7 @@ fn is_left_to_gateway(cx: &Ctx<'_>, args: &Args<'_>, script: &CachedScript) -> b
     cx.settings.gateway_stepwise
         && may_refuse(cx)
         && cx.is_sharded()
+        && !cx.is_undivided()
         && needs_steps(script, args.request())
         && cx.client.supplied_script.as_deref() != Some(&script.sha)
 }
@@ -181,9 +182,7 @@ fn run_script(
         flags: known.flags,
         profile: &known.profile,
         only_reads,
-        may_write: !(only_reads
-            || known.proof.only_reads()
-            || known.flags.contains(ScriptFlags::NO_WRITES)),
+
         is_deleting: known.proof.only_deletes() && known.flags.contains(ScriptFlags::UNDECLARED),
     };
     let script = Script {

@@ -4,7 +4,6 @@ use super::eval::{FLAGS, READ, WRITTEN};
 use super::run::{Program, ScriptArgs, run};
 use crate::commands::{Args, Command, Ctx, Reply};
 use crate::script::Arguments;
-use crate::script::header::ScriptFlags;
 use crate::spec::{Arg, Arity, CmdError, CmdResult, CommandSpec, Flags, Group, Plan, Properties};
 use crate::state::scripting::scripts::Form;
 
@@ -57,9 +56,8 @@ fn call(cx: &mut Ctx<'_>, args: &mut Args<'_>, only_reads: bool) -> CmdResult<Re
     let profile = &functions.profile;
     let script_args = ScriptArgs::read(args, CmdError::text("ERR Bad number of keys provided"))?;
     let arguments = Arguments { keys: script_args.keys, args: script_args.args };
-    let may_write = !flags.contains(ScriptFlags::NO_WRITES);
-    let program =
-        Program { form: Form::Function, flags, profile, only_reads, is_deleting: false, may_write };
+
+    let program = Program { form: Form::Function, flags, profile, only_reads, is_deleting: false };
     let result = run(cx, args, &program, &script_args, |host, out, on_error| {
         libraries.call(name, &arguments, host, out, on_error)
     });

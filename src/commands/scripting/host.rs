@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use super::class::may_be_optimistic;
-use super::sharding::note_page;
+use super::sharding::{check_effect, is_refusal, note_page};
 use crate::base::{Millis, Slot, SlotSet};
 use crate::commands::admission::{backlog, limits, node_state, routing};
 use crate::commands::suspension::LateLockError;
@@ -110,7 +110,7 @@ impl<'r, 'a> Run<'r, 'a> {
         let lap = began.unwrap_or(cx.began);
         let is_on_probation = profile.is_on_probation()
             && running.form() == Form::Script
-            && may_be_optimistic(cx.server, cx.settings);
+            && may_be_optimistic(cx.server, cx.settings, cx.client.db);
         let declared =
             is_on_probation.then(|| Box::new((cx.client.db, keys.args().map(Slot::of).collect())));
         Run {
@@ -296,7 +296,7 @@ impl<'r, 'a> Run<'r, 'a> {
         command: &'static Registered,
         request: RawRequest<'_>,
     ) -> CmdResult<()> {
-        if !self.cx.is_sharded() || !command.has_keys {
+        if !self.cx.is_sharded() || !command.has_keys || self.cx.is_undivided() {
             return Ok(());
         }
         let is_free = ScriptFlags::UNDECLARED.union(ScriptFlags::ALLOW_CROSS_SLOT);
@@ -330,10 +330,14 @@ impl<'r, 'a> Run<'r, 'a> {
         }
         let leaves_database = self.cx.is_sharded()
             && (self.cx.client.db != self.db
-                || self.cx.names_other_database(inner.command, inner.request));
+                || self.cx.other_database(inner.command, inner.request).is_some());
         let is_elsewhere = self.cx.is_sharded()
             && inner.keys.first().is_some_and(|key| Some(key.slot) != self.declared_slot);
-        let routed = if leaves_database {
+        // The barrier of a move waits for the script, so its view of a whole database stays valid.
+        let is_at_home = (leaves_database || is_elsewhere) && self.cx.is_undivided();
+        let routed = if is_at_home {
+            inner.admit(self.cx, AdmissionChecks::SLOTS)
+        } else if leaves_database {
             routing::check_across_databases(self.cx, inner.command.flags, &inner.keys)
         } else if is_elsewhere {
             routing::check_latest(self.cx, inner.command.flags, &inner.keys)
@@ -376,6 +380,10 @@ impl<'r, 'a> Run<'r, 'a> {
         self.check(command)?;
         self.check_permission(command, request)?;
         self.check_writing(command)?;
+        check_effect(self.cx, command)?;
+        if self.cx.client.db != self.db && permission::uses_selected_database(command) {
+            self.cx.check_placement(self.db, command, request)?;
+        }
         if self.cx.serves_gateway() {
             gateway::check_script_call(self.cx, command, request, self.declared_slot)?;
         }
@@ -471,6 +479,7 @@ impl Host for Run<'_, '_> {
     fn call(&mut self, request: &OwnedRequest, reply: &mut Encoder) -> CmdResult<()> {
         let request = request.as_raw();
         let command = self.find(request).inspect_err(|error| self.cx.count_error(error))?;
+        let effects = self.cx.effects.script_effects;
         let inner = self.bind(command, request).inspect_err(|error| {
             self.cx.stats.by_command[command.index].rejected.add(1);
             self.cx.count_error(error);
@@ -480,6 +489,10 @@ impl Host for Run<'_, '_> {
         std::mem::swap(self.cx.out, reply);
         if self.cx.client.missed_calls.is_some() {
             note_page(self.cx, &inner, reply);
+            // SORT counts as a write, but meets its refusal before it stores anything.
+            if result.as_ref().is_err_and(|error| is_refusal(self.cx, error)) {
+                self.cx.effects.script_effects = effects;
+            }
         }
         self.yield_if_due();
         result.inspect_err(|error| self.cx.count_error(error))

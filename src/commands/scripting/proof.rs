@@ -39,10 +39,6 @@ impl CommandKeys for Table {
         })
     }
 
-    fn is_write(&self, name: &[u8]) -> bool {
-        self.find(name).is_some_and(|command| command.flags.contains(Flags::WRITE))
-    }
-
     fn cleanup_by(&self, name: &[u8]) -> Option<Cleanup> {
         self.find(name).and_then(super::stepwise::cleanup_by)
     }

@@ -25,8 +25,6 @@ pub(super) struct Program<'p> {
     pub only_reads: bool,
     /// It is a [deleting script](super::stepwise).
     pub is_deleting: bool,
-    /// Neither its text, its flags nor its command show that it only reads.
-    pub may_write: bool,
 }
 
 /// The keys and arguments of a script call.
@@ -108,6 +106,7 @@ pub(super) fn run(
     // Keep the client's replies separate from the replies to the script's commands.
     let mut out = std::mem::take(cx.out);
     let mark = out.mark();
+    let effects_before = cx.effects.script_effects;
     let (mut result, is_timed_out) = cx.run_nested(CallContext::Script, |cx| {
         let mut host =
             Run::new(cx, args, running, (flags, program.profile, program.is_deleting), argv.keys);
@@ -127,12 +126,25 @@ pub(super) fn run(
     *cx.out = out;
     cx.client.db = db;
     cx.client.selection = selection;
-    if cx.serves_gateway() {
-        check_script_end(cx, args, program, mark, &mut result);
-    }
+    let conflict = if cx.serves_gateway() {
+        check_script_end(cx, args, program, mark, &mut result)
+    } else {
+        None
+    };
     if is_interrupted {
         cx.out.rewind(mark);
         cx.client.set(ClientFlags::CLOSE_AFTER_REPLY, true);
+        return Ok(Reply::Written);
+    }
+    if let Some((conflict, error)) = conflict.filter(|_| !is_timed_out) {
+        cx.out.rewind(mark);
+        // A function can change the variables of its library.
+        let has_effect =
+            cx.effects.script_effects != effects_before || program.form != Form::Script;
+        if has_effect || cx.within != CallContext::TopLevel {
+            return cx.fail_after_gathering(&conflict, error);
+        }
+        cx.refuse_until_gathered(&conflict);
         return Ok(Reply::Written);
     }
     match result {

@@ -2,21 +2,23 @@
 //! whether it counts as [incompatible](crate::state::metrics::incompatible) with several shards.
 //!
 //! A script that catches a refusal fails at its end, because no analysis can tell whether it has
-//! ignored the error. There are two exceptions, which also do not count:
-//!
-//! - A script that only reads leaves the same data as on one server.
-//! - A script may leave deletions to its client. Symfony's tries to delete each key of a tag, keeps
-//!   the refused names in a set, and returns that set's first page.
+//! ignored the error. There is one exception, which also does not count: a script may leave
+//! deletions to its client. Symfony's tries to delete each key of a tag, keeps the refused names in
+//! a set, and returns that set's first page.
 
 use xxhash_rust::xxh3::Xxh3Default;
 
 use super::run::Program;
+use crate::cluster::placement::Gathering;
+use crate::commands::Registered;
 use crate::commands::gateway::sharding::{conflict_of, keys_of};
 use crate::commands::{Args, CallContext, Ctx, NestedCommand};
 use crate::resp::{Encoder, Mark};
 use crate::script::ScriptError;
 use crate::script::header::ScriptFlags;
+use crate::spec::CmdError;
 use crate::spec::Properties;
+use crate::spec::{CmdResult, Flags};
 use crate::state::metrics::incompatible::{
     CallConflict, CallOutcome, Conflict, Missed, MissedCalls, Reason,
 };
@@ -42,6 +44,23 @@ pub(super) fn note_page(cx: &mut Ctx<'_>, call: &NestedCommand<'_>, reply: &Enco
     missed.page = is_listing.then(|| digest(reply));
 }
 
+/// Whether an error is sharding's refusal of the script's latest call.
+pub(super) fn is_refusal(cx: &Ctx<'_>, error: &CmdError) -> bool {
+    let latest = cx.client.call_conflict.as_ref();
+    latest.is_some_and(|call| matches!(&call.outcome, CallOutcome::Refused(it) if it == error))
+}
+
+/// Keeps a script that has caught a refusal from acting on its wrong data, if it can run again in a
+/// whole database.
+#[inline]
+pub(super) fn check_effect(cx: &Ctx<'_>, command: &Registered) -> CmdResult<()> {
+    let Some(missed) = &cx.client.missed_calls else { return Ok(()) };
+    let is_doomed = matches!(missed.kind, Missed::Other)
+        && command.flags.intersects(Flags::WRITE.union(Flags::MAY_REPLICATE))
+        && cx.gathering_for(&missed.conflict) == Gathering::Waits;
+    missed.refusal.clone().filter(|_| is_doomed).map_or(Ok(()), Err)
+}
+
 fn digest(reply: &Encoder) -> u128 {
     let mut hasher = Xxh3Default::new();
     reply.for_each_piece(|piece| hasher.update(piece));
@@ -49,18 +68,18 @@ fn digest(reply: &Encoder) -> u128 {
 }
 
 /// Fails a script that has missed a call, and records it if it has broken a rule. Its reply begins
-/// at `mark`.
+/// at `mark`. Returns its conflict and that conflict's error instead, if its database is to be
+/// gathered.
 pub(super) fn check_script_end(
     cx: &mut Ctx<'_>,
     args: &Args<'_>,
     program: &Program<'_>,
     mark: Mark,
     result: &mut Result<(), ScriptError>,
-) {
+) -> Option<(Conflict, CmdError)> {
     let call = cx.client.call_conflict.take();
     let call = call.filter(|call| ends_script(call, result.as_ref().err()));
     let missed = cx.client.missed_calls.take().filter(|missed| match missed.kind {
-        Missed::Reads => program.may_write,
         Missed::Deletions(_) => !returns_page(missed, cx.out, mark),
         Missed::Other => true,
     });
@@ -69,8 +88,23 @@ pub(super) fn check_script_end(
     {
         *result = Err(ScriptError { text: refusal.wire().to_vec(), is_counted: true });
     }
-    let conflict = call.map(|it| it.conflict).or_else(|| missed.map(|it| it.conflict));
-    record_script(cx, args, program, conflict);
+    let (conflict, refusal) = match (call.map(|it| *it), missed) {
+        (Some(CallConflict { conflict, outcome: CallOutcome::Refused(error) }), _) => {
+            (Some(conflict), Some(error))
+        }
+        (Some(call), _) => (Some(call.conflict), None),
+        (None, Some(missed)) => (Some(missed.conflict), missed.refusal),
+        (None, None) => (None, None),
+    };
+    match (conflict, refusal) {
+        (Some(call), Some(error)) if cx.gathering_for(&call) == Gathering::Waits => {
+            Some((Conflict { command: args.command().spec.name, ..call }, error))
+        }
+        (conflict, _) => {
+            record_script(cx, args, program, conflict);
+            None
+        }
+    }
 }
 
 /// Whether the script's reply is that of its last command, which lists the undeleted keys.
@@ -90,7 +124,7 @@ fn record_script(cx: &mut Ctx<'_>, args: &Args<'_>, program: &Program<'_>, call:
     let is_stepwise =
         !cx.is_sharded() && program.is_deleting && !program.only_reads && cx.allows_steps();
     // This flag was recorded before the script ran.
-    if is_stepwise || program.flags.contains(ScriptFlags::NO_CLUSTER) {
+    if is_stepwise || (program.flags.contains(ScriptFlags::NO_CLUSTER) && !cx.is_undivided()) {
         return;
     }
     let describe = |reason| conflict_of(reason, args.command(), args.request());
@@ -104,6 +138,7 @@ fn record_script(cx: &mut Ctx<'_>, args: &Args<'_>, program: &Program<'_>, call:
         let mut conflict = describe(call.reason);
         conflict.call = Some(call.command);
         conflict.keys.extend(&call.keys);
+        (conflict.is_served_whole, conflict.db) = (call.is_served_whole, call.db);
         cx.record_conflict(conflict);
     }
 }

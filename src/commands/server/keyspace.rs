@@ -132,7 +132,7 @@ pub const FLUSHALL: Command = Command::new(
 
 fn flushall(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     read_mode(args)?;
-    scope::serve(cx, OpenSlots::SourceFirst, |cx, _| {
+    scope::serve_in(cx, None, OpenSlots::SourceFirst, |cx, _| {
         cx.invalidate_all();
         let keys = (0..cx.db.keyspace().databases()).map(|db| flush(cx, db as u8)).sum();
         log_flush(cx, "FLUSHALL", None, keys);
@@ -171,6 +171,7 @@ fn flush(cx: &mut Ctx<'_>, db: u8) -> u64 {
     // Propagate even if the database is empty: replicas may still have keys.
     cx.propagate_always();
     cx.flushes_migrations();
+    cx.flushes_move(db);
     cx.changing_all(db);
     let keys = cx.db.flush(db) as u64;
     cx.effects.changes += keys;

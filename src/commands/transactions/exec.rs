@@ -2,6 +2,7 @@
 
 use std::time::Instant;
 
+use crate::commands::gateway::gathering::{OTHER_PLACEMENT, WATCH_LOST};
 use crate::commands::{
     AdmissionChecks, Args, CallContext, Command, Ctx, DeferredPosition, NestedCommand, Registered,
     Reply,
@@ -41,6 +42,12 @@ fn exec(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
     if execution.transaction.failed {
         let reason = execution.transaction.reason.as_deref();
         return Err(reason.map_or(CmdError::ExecAbort, CmdError::of_exec));
+    }
+    if execution.watching.is_incomplete {
+        return Err(WATCH_LOST);
+    }
+    if execution.transaction.flags.contains(Flags::SELECTS) {
+        check_selections(cx, execution)?;
     }
     if is_outdated(cx, execution) {
         return Ok(Reply::NilArray);
@@ -109,6 +116,20 @@ fn must_defer_messages(cx: &Ctx<'_>, execution: &Execution) -> bool {
     // Do not defer if the transaction changes subscriptions: its messages would be delivered
     // according to the subscriptions at its end.
     published > 1 && !subscribes
+}
+
+/// Checks that this node has the transaction's keys in each database that it selects.
+#[cold]
+fn check_selections(cx: &Ctx<'_>, execution: &Execution) -> CmdResult<()> {
+    let selected = execution.transaction.queued.iter().filter_map(|queued| {
+        let command =
+            cx.table.by_index(queued.command).filter(|it| it.flags.contains(Flags::SELECTS))?;
+        cx.other_database(command, queued.request.as_raw())
+    });
+    match selected.into_iter().all(|db| cx.is_placed_alike(cx.client.db, db)) {
+        true => Ok(()),
+        false => Err(OTHER_PLACEMENT.of_exec()),
+    }
 }
 
 /// Whether a watched key has changed or expired.

@@ -41,7 +41,8 @@ fn watch(cx: &mut Ctx<'_>, args: &mut Args<'_>) -> CmdResult<Reply> {
             cx.report_side_effects();
         }
         let name = cx.name_of(&key);
-        cx.server.watches.add(&mut cx.client.watching, name, existed);
+        let client = cx.serves_gateway().then(|| cx.client.shared.public_id());
+        cx.server.watches.add(&mut cx.client.watching, client, name, existed);
         cx.client.publish_watches();
         // The batch read its observers before this watch existed.
         cx.observers.insert(Observers::WATCHED);

@@ -30,6 +30,7 @@ use super::worker::Worker;
 use crate::commands::{CommandRecorder, Effects, ReadyKeys, Registered, Retry, reply_limit};
 use crate::keyspace::{Scope, Ticket};
 use crate::spec::CmdError;
+use crate::spec::Flags;
 use crate::state::clients::transaction::Execution;
 use crate::state::memory::account::{Rule, record_closure};
 use crate::state::{Client, ClientFlags, Server};
@@ -185,8 +186,15 @@ fn attempt(
     }
     let mut ran = outcome?;
     if ran.taken > 0 {
+        if !client.flags.contains(ClientFlags::GATEWAY)
+            && !server.own_port_use.is_noted(client.db)
+            && !keys.is_empty()
+        {
+            note_own_port_use(server, client, steps[0].command);
+        }
         let elapsed = clock.read().saturating_duration_since(ran.began);
-        let deferred = effects.awaiting.and_then(|_| DeferredCommand::of(&steps[0], ran.began));
+        let deferred =
+            effects.awaiting.and_then(|_| DeferredCommand::of(&steps[ran.taken - 1], ran.began));
         let stats = server.stats.worker(lane);
         let client = &*client.shared;
         let clock_offset = clock.offset();
@@ -302,6 +310,15 @@ fn settle(
         session.wait_for_durability(server, wanted.need, wanted.deadline, outcome);
     }
     std::mem::take(&mut effects.ready)
+}
+
+/// Records a batch with keys, unless it only carries them between nodes.
+#[inline(never)]
+fn note_own_port_use(server: &Server, client: &Client, first: Option<&Registered>) {
+    let of_tools = Flags::MIGRATES | Flags::ASKING | Flags::ADMIN;
+    if !client.carries_dataset() && first.is_some_and(|it| !it.flags.intersects(of_tools)) {
+        server.own_port_use.note(client);
+    }
 }
 
 /// Adds a batch's replies to the session's deferred replies.

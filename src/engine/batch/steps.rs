@@ -149,6 +149,7 @@ pub(super) fn run(
             || (!cx.effects.ready.is_empty() && (is_trusted || !serve::under_locks(cx, clock)))
             || runs_no_further_script(cx)
             || cx.lock.has_reserved()
+            || cx.effects.awaiting.is_some()
             || allowance.is_some_and(Allowance::is_used_up)
             || cx.effects.journal.size() >= PROPAGATED_MAX
         {

@@ -158,9 +158,13 @@ impl Run {
                     (0..20).map(|number| Slot::of(format!("k{}", number + 20 * db).as_bytes()))
                 {
                     LockedSlots::in_background(keyspace, 0, |all| {
-                        observers::delete_slot(&server, followers, all, slot, |table, _| {
-                            drop(table)
-                        })
+                        observers::delete_slot(
+                            &server,
+                            followers,
+                            all,
+                            (slot, Default::default()),
+                            |table, _| drop(table),
+                        )
                     });
                 }
             }

@@ -29,6 +29,9 @@ impl EvictionSink for Sink<'_> {
     fn evicting(&mut self, place: Place, key: &[u8]) {
         self.count += 1;
         self.stats.by_database.of(place.db).evicted_keys.add(1);
+        if self.server.keyspace.hidden_slots().is_whole(place.db) {
+            self.stats.by_database.of(place.db).evicted_while_whole.add(1);
+        }
         observers::evicted(self.server, self.settings, (place, key), self.journal);
     }
 

@@ -1,6 +1,7 @@
 //! Planning: turns each request into parts with targets, by the route of its command.
 //!
-//! Whether a request is allowed depends on `cluster-single-shard`, and never on the layout.
+//! Whether a request is allowed depends on `cluster-single-shard` and on its database's placement,
+//! and never on the owners of the slots.
 
 mod all_shards;
 mod every_node;
@@ -15,6 +16,7 @@ mod subscriptions;
 mod tracking;
 mod transaction;
 mod watch;
+mod whole;
 
 use self::info::Freshness;
 use self::replies::Replies;
@@ -27,6 +29,7 @@ use super::outcome::Class;
 use super::part::{Payload, Target};
 use super::remote::Remote;
 use super::reply::{Answers, Reply};
+use super::round::Basis;
 use super::round::{Kind, Round, Traits};
 use super::steps::{Steps, Verdict};
 use super::subscriptions::Wanted;
@@ -83,6 +86,10 @@ pub(super) struct Modes {
     pub steps: Option<Box<Steps>>,
     /// The result of the rehearsal of the next request.
     pub verdict: Option<Verdict>,
+    /// The next request has waited for a gathering, and may do so until this time.
+    held_until: Option<Millis>,
+    /// The transactions of a round that may be planned again, each with its request's index.
+    sent_transactions: Vec<(usize, Box<Transaction>)>,
     freshness: Freshness,
 }
 
@@ -187,6 +194,12 @@ impl<'p> Planner<'p, '_> {
         !self.cx.settings.cluster_single_shard
     }
 
+    /// Whether the rules of several shards apply to the keys of the connection's database.
+    #[inline]
+    fn is_divided(&self) -> bool {
+        self.is_sharded() && !self.round.is_undivided
+    }
+
     #[inline]
     fn route(&mut self, call: &Call<'_>) -> CmdResult<Planned> {
         if self.modes.transaction.is_some() && !call.command.flags.contains(Flags::NOT_QUEUED) {
@@ -196,6 +209,11 @@ impl<'p> Planner<'p, '_> {
             return self.route_without_keys(call);
         }
         self.modes.freshness.note(Route::Keys, call.command.flags);
+        if self.round.is_undivided
+            && let Some(planned) = self.route_in_whole(call)
+        {
+            return Ok(planned);
+        }
         let slot = match (self.slot_of(call), call.command.route) {
             (Err(_), Route::Split(merge)) => return self.split(call, merge),
             (Err(cross_slot), _) => return self.plan_across_slots(call, cross_slot),
@@ -295,6 +313,7 @@ impl<'p> Planner<'p, '_> {
             Route::Home => self.relay(call, Kind::Home, Target::Home),
             Route::Session => self.relay_with(call, session_effect(call), Target::Home),
             Route::Reset => self.reset(call),
+            Route::Reply if self.round.basis != Basis::Nothing => Planned::Later,
             Route::Reply => self.client_reply(call)?,
             Route::Ignored => self.reply(OK),
             Route::Info => self.info(call),
@@ -349,6 +368,7 @@ impl<'p> Planner<'p, '_> {
             uses_data: flags.intersects(USES_DATA),
             is_read: is_read(flags),
             is_caching: self.modes.is_caching,
+            adopts_watches: false,
         };
         self.round.add(reply, traits, parts);
         Planned::Added
@@ -480,7 +500,7 @@ impl Modes {
     /// Whether the next request has been planned before.
     #[inline]
     pub fn plans_again(&self) -> bool {
-        self.verdict.is_some() || self.search.is_some()
+        self.verdict.is_some() || self.search.is_some() || self.held_until.is_some()
     }
 
     pub fn tracking_mode(&self) -> Mode {

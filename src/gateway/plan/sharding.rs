@@ -3,6 +3,7 @@
 //! a single shard. [`crate::commands::gateway::sharding`] has the rules of the executing node.
 
 use super::{Call, Planned, Planner};
+use crate::commands::gateway::gathering;
 use crate::commands::gateway::rename::NOT_EVICTABLE;
 use crate::commands::gateway::sharding::{conflict_of, keys_of};
 use crate::commands::scripting::UNKNOWN_SCRIPT;
@@ -27,33 +28,30 @@ impl Call<'_> {
 }
 
 impl Planner<'_, '_> {
-    /// Records a request that breaks a rule.
-    ///
-    /// # Errors
-    /// `error`, if there are several shards.
-    #[cold]
-    pub(super) fn refuse_if_sharded(&self, conflict: Conflict, error: CmdError) -> CmdResult<()> {
-        self.cx.record_refusal(conflict);
-        if self.is_sharded() { Err(error) } else { Ok(()) }
-    }
-
     /// On several shards, plans a request across slots that cannot be split.
     ///
     /// # Errors
-    /// CROSSSLOT, unless the request runs in steps or its script must be loaded first.
+    /// CROSSSLOT, unless the request runs in steps, waits for a gathering, or its script must be
+    /// loaded first.
     #[cold]
     pub(super) fn plan_across_slots(
         &mut self,
         call: &Call<'_>,
         cross_slot: CmdError,
     ) -> CmdResult<Planned> {
-        let planned = self.span_slots(call, cross_slot);
-        if let Some(error) = planned.as_ref().err().filter(|error| **error != UNKNOWN_SCRIPT) {
-            let is_protected = *error == NOT_EVICTABLE;
-            let reason = if is_protected { Reason::NotEvictable } else { Reason::SeveralSlots };
-            self.cx.record_refusal(call.conflict(reason));
+        let error = match self.span_slots(call, cross_slot) {
+            Err(error) if error != UNKNOWN_SCRIPT => error,
+            planned => return planned,
+        };
+        let reason =
+            if error == NOT_EVICTABLE { Reason::NotEvictable } else { Reason::SeveralSlots };
+        let mut conflict = call.conflict(reason);
+        if gathering::is_probe(call.command, call.request) && self.layout.view.placement.gathers {
+            // Redisson works after this refusal, so no operator needs to hear of it.
+            return Err(error);
         }
-        planned
+        conflict.is_served_whole &= !call.is_step();
+        self.gather(conflict, error)
     }
 
     /// On a single shard, records a request that [`Planner::plan_across_slots`] would refuse. The

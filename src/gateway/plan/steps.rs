@@ -29,7 +29,7 @@ impl<'p> Planner<'p, '_> {
     /// Whether steps are possible, apart from `gateway-stepwise`. A request inside MULTI is queued
     /// before it gets here.
     fn allows_steps(&self) -> bool {
-        self.is_sharded() && self.modes.watch.is_none()
+        self.is_divided() && self.modes.watch.is_none()
     }
 
     /// Whether `gateway-stepwise` makes this call of a script run in steps.
@@ -50,7 +50,8 @@ impl<'p> Planner<'p, '_> {
         let is_stepwise = self.cx.settings.gateway_stepwise;
         let advice = || CmdError::owned(format!("{cross_slot}. {STEPWISE_ADVICE}"));
         if self.is_rename_for_steps(call) {
-            return match self.cx.settings.policy_of(self.cx.client.db).may_evict(true) {
+            let is_kept = self.modes.verdict == Some(Verdict::NotEvictable);
+            return match self.cx.settings.policy_of(self.cx.client.db).may_evict(true) && !is_kept {
                 true if is_stepwise => Ok(self.begin_rename(call)),
                 true => Err(advice()),
                 false => Err(NOT_EVICTABLE),
@@ -110,8 +111,8 @@ impl<'p> Planner<'p, '_> {
                 Some(self.begin_script(call, Arc::clone(script)))
             }
             (_, Some(Verdict::Atomic)) => None,
-            (Some(_), None) if self.round.kind.is_some() => Some(Planned::Later),
-            (Some(slot), None) => {
+            (Some(_), _) if self.round.kind.is_some() => Some(Planned::Later),
+            (Some(slot), _) => {
                 // Scripts that wait for a hung shard must not keep an atomic one from running.
                 let rehearsal =
                     Rehearsal::new(Arc::clone(script), call.request, slot, self.cx).ok()?;

@@ -4,13 +4,20 @@
 //! With `gateway-split-transactions`, each slot's commands form a *block* of their own. Blocks are
 //! never grouped by node, or what is atomic would change with the next rebalancing. The blocks
 //! that push run last, so that no worker pops the ID of a job that is not stored yet.
+//!
+//! In a whole database, the blocks are joined again at EXEC. So a transaction can be queued before
+//! its database's placement is known.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::keys::Pieces;
+use super::watch::{FailedWatch, Location};
 use super::{Call, Modes, Nature, OK, Planned, Planner, may_write, session_effect, stores_payload};
 use crate::base::Slot;
+use crate::cluster::placement::Gathering;
+use crate::commands::gateway::gathering::{self, GATHERING, SHARD_CHANNEL};
+use crate::commands::gateway::refusals::USES_DATA;
 use crate::commands::gateway::sharding::needs_all_shards;
 use crate::commands::gateway::{CROSS_SLOT, check_nested};
 use crate::commands::{Registered, admission};
@@ -19,9 +26,11 @@ use crate::gateway::effect::Effect;
 use crate::gateway::outcome::Class;
 use crate::gateway::part::{Block, Payload, Target};
 use crate::gateway::reply::{Element, Reply, SplitElement};
+use crate::gateway::round::Basis;
 use crate::gateway::round::{Kind, Payloads};
 use crate::gateway::steps::{Epilogue, Steps};
 use crate::keyspace::kept::names;
+use crate::resp::scanner;
 use crate::spec::{CmdError, CmdResult, Flags, Group, Properties, Route};
 use crate::state::metrics::incompatible::{Conflict, KeySpan, Reason};
 
@@ -67,6 +76,8 @@ pub(super) struct Transaction {
     keys: KeySpan,
     /// It has been recorded as incompatible with several shards.
     is_recorded: bool,
+    /// The first rule of several shards that it breaks, and its error. It needs its database whole.
+    refusal: Option<Box<(Conflict, CmdError)>>,
     /// The target of a block without a slot. It may move only if each of its commands may.
     without_slot: Target,
     flushes_scripts: bool,
@@ -95,6 +106,7 @@ impl Transaction {
             has_payload: false,
             keys: KeySpan::default(),
             is_recorded: false,
+            refusal: None,
             without_slot: Target::Any,
             flushes_scripts: false,
             has_failed: false,
@@ -199,16 +211,54 @@ impl Transaction {
         self.blocks.len() > 1
     }
 
+    /// One block with all commands in their order, and the rule for its reply.
+    fn join(&self) -> (Reply, Payload) {
+        let buffers = Vec::from_iter(self.blocks.iter().map(|block| {
+            let mut bytes = Vec::with_capacity(block.encoded.len());
+            block.encoded.for_each_piece(|piece| bytes.extend_from_slice(piece));
+            bytes
+        }));
+        // Each block begins with MULTI.
+        let mut commands = Vec::from_iter(buffers.iter().map(|it| scanner::frames(it).skip(1)));
+        let mut joined = Block { count: 2, ..Block::default() };
+        joined.encoded.request([&b"MULTI"[..]].into_iter());
+        let mut elements = Vec::with_capacity(self.elements.len());
+        for element in &self.elements {
+            let (sources, element) = match element {
+                Element::Whole(index) => (std::slice::from_ref(index), Element::Whole(0)),
+                Element::Split(split) => {
+                    (&split.parts[..], Element::Split(Box::new(split.in_one_part())))
+                }
+            };
+            for &index in sources {
+                joined.encoded.raw(commands[index].next().expect("the block has the command"));
+                joined.count += 1;
+            }
+            elements.push(element);
+        }
+        joined.encoded.request([&b"EXEC"[..]].into_iter());
+        joined.scripts =
+            self.blocks.iter().flat_map(|block| block.scripts.iter().cloned()).collect();
+        let has_pieces = elements.iter().any(|it| matches!(it, Element::Split(_)));
+        let reply = if has_pieces { Reply::Transaction(elements) } else { Reply::Relayed };
+        (reply, Payload::Transaction(Box::new(joined)))
+    }
+
     /// The rule for the reply, and each block with its slot.
-    fn finish(mut self) -> (Reply, impl Iterator<Item = (Option<Slot>, Payload)>) {
+    fn finish(&mut self) -> (Reply, impl Iterator<Item = (Option<Slot>, Payload)> + use<>) {
         let mut slots = vec![None; self.blocks.len()];
         for (&slot, &index) in &self.by_slot {
             slots[index] = Some(slot);
         }
         (0..self.blocks.len()).for_each(|index| self.append(index, [&b"EXEC"[..]].into_iter()));
-        let reply =
-            if self.is_split() { Reply::Transaction(self.elements) } else { Reply::Relayed };
-        let payloads = self.blocks.into_iter().map(|block| Payload::Transaction(Box::new(block)));
+        let reply = if self.is_split() {
+            Reply::Transaction(std::mem::take(&mut self.elements))
+        } else {
+            Reply::Relayed
+        };
+        let payloads = std::mem::take(&mut self.blocks)
+            .into_iter()
+            .map(|block| Payload::Transaction(Box::new(block)));
         (reply, slots.into_iter().zip(payloads))
     }
 }
@@ -254,6 +304,11 @@ impl Planner<'_, '_> {
             transaction.is_indivisible = true;
             transaction.keys = self.modes.watched_keys();
             transaction.is_recorded = transaction.keys.spans_slots();
+            if transaction.is_recorded && self.is_sharded() {
+                let conflict =
+                    Conflict::new(Reason::SeveralSlots, "multi", transaction.keys.clone());
+                transaction.refusal = Some(Box::new((conflict, INDIVISIBLE)));
+            }
         }
         self.modes.transaction = Some(transaction);
         self.reply(OK)
@@ -271,14 +326,15 @@ impl Planner<'_, '_> {
             return Ok(self.confirm_queued());
         }
         let keys = call.keys();
-        let splits = keys.spans_slots() && self.cx.settings.gateway_split_transactions;
+        let names_queue = self.note_queue(call);
+        let may_split = self.check_sharding(call, &keys)?;
         let (slot, pieces) = match command.route {
             _ if !self.is_sharded() => (None, None),
-            Route::Split(merge) if splits => (None, Some(Pieces::of(call, merge)?)),
+            Route::Split(merge) if may_split && keys.spans_slots() => {
+                (None, Some(Pieces::of(call, merge)?))
+            }
             _ => (keys.first_slot(), None),
         };
-        let names_queue = self.note_queue(call);
-        self.check_sharding(call, &keys)?;
         let needs_first = slot.is_none() && self.target_without_slot(call) == Target::First;
         let is_scripting = command.spec.group == Group::Scripting;
         let script = is_scripting.then(|| self.note_script(call)).flatten();
@@ -331,28 +387,43 @@ impl Planner<'_, '_> {
         }
     }
 
-    /// Checks that several shards allow a command with these keys in the open transaction. A
-    /// transaction is recorded only once.
-    fn check_sharding(&mut self, call: &Call<'_>, keys: &KeySpan) -> CmdResult<()> {
+    /// Checks that several shards allow a command with these keys in the open transaction, or will
+    /// once its EXEC has gathered the database. Returns whether the transaction can still be split.
+    fn check_sharding(&mut self, call: &Call<'_>, keys: &KeySpan) -> CmdResult<bool> {
         let may_split = self.cx.settings.gateway_split_transactions;
         let transaction = self.modes.transaction.as_mut().expect("a transaction is open");
         let Some((reason, error)) = transaction.add_keys(call, keys, may_split) else {
-            return Ok(());
+            return Ok(may_split && transaction.refusal.is_none());
         };
-        if !std::mem::replace(&mut transaction.is_recorded, true) {
-            self.cx.record_refusal(transaction.conflict(call, reason));
+        let conflict = transaction.conflict(call, reason);
+        let gathering = self.gathering_for(&conflict);
+        let is_deferred =
+            gathering == Gathering::Waits || (self.round.is_undivided && conflict.is_served_whole);
+        let transaction = self.modes.transaction.as_mut().expect("a transaction is open");
+        if is_deferred {
+            transaction.refusal.get_or_insert_with(|| Box::new((conflict, error)));
+            return Ok(false);
         }
-        if self.is_sharded() { Err(error) } else { Ok(()) }
+        // A transaction is recorded only once.
+        if !std::mem::replace(&mut transaction.is_recorded, true) {
+            self.cx.record_refusal(conflict);
+        }
+        if self.is_sharded() {
+            Err(gathering::explain(error, self.round.db, &gathering))
+        } else {
+            Ok(false)
+        }
     }
 
     pub(super) fn exec(&mut self) -> Planned {
-        let Some(mut transaction) = self.modes.transaction.take() else {
+        let Some(transaction) = self.modes.transaction.take() else {
             return self.fail(&CmdError::text("ERR EXEC without MULTI"));
         };
         let effect = transaction.closes.then_some(Effect::Close).or(transaction.select);
-        if effect.is_some_and(|effect| !self.round.admits_effect(effect)) {
-            self.modes.transaction = Some(transaction);
-            return Planned::Later;
+        // The failure of a WATCH would be forgotten if an earlier request were planned again.
+        let must_lead = self.modes.failed_watch.is_some() && self.round.basis != Basis::Nothing;
+        if must_lead || effect.is_some_and(|effect| !self.round.admits_effect(effect)) {
+            return self.postpone(transaction);
         }
         if let Some(Effect::Select(number)) = transaction.select
             && number != i64::from(self.cx.client.db)
@@ -367,8 +438,88 @@ impl Planner<'_, '_> {
         if let Some(failed) = self.modes.failed_watch {
             return self.abort_after(failed);
         }
+        let location = self.modes.watch.map(|watch| watch.location(self.layout));
+        let uses_channels = transaction.flags.contains(Flags::SHARD_CHANNELS);
+        let uses_keys = location.is_some()
+            || transaction.flags.intersects(USES_DATA)
+            || (!uses_channels && !transaction.by_slot.is_empty());
+        let is_at_home =
+            self.is_sharded() && self.layout.view.placement.whole.contains(self.round.db);
+        match &transaction.refusal {
+            _ if uses_channels && uses_keys && is_at_home => {
+                self.refuse_exec(&SHARD_CHANNEL.of_exec())
+            }
+            Some(refusal) if self.is_divided() || uses_channels => {
+                let (conflict, error) = Clone::clone(&**refusal);
+                let conflict = Conflict { is_served_whole: !uses_channels, ..conflict };
+                match self.gather(conflict, error) {
+                    Ok(planned) => {
+                        self.modes.transaction = Some(transaction);
+                        planned
+                    }
+                    Err(error) => {
+                        self.refuse_exec(&if error == GATHERING { error } else { error.of_exec() })
+                    }
+                }
+            }
+            _ if location == Some(Location::Unknown) => self.abort_after(FailedWatch::Moved),
+            _ if (self.round.is_undivided && uses_keys)
+                || (location.is_some() && self.is_sharded()) =>
+            {
+                self.exec_joined(transaction, location)
+            }
+            _ => self.exec_blocks(transaction),
+        }
+    }
+
+    fn postpone(&mut self, transaction: Box<Transaction>) -> Planned {
+        self.modes.transaction = Some(transaction);
+        Planned::Later
+    }
+
+    fn refuse_exec(&mut self, error: &CmdError) -> Planned {
+        self.modes.end_watch();
+        self.fail(error)
+    }
+
+    /// Plans the EXEC of a transaction that runs as one block, and may have to be planned again: in
+    /// a whole database, or after WATCH, which may move.
+    fn exec_joined(&mut self, transaction: Box<Transaction>, watch: Option<Location>) -> Planned {
+        let is_plain = watch.is_none()
+            && !transaction.flushes_scripts
+            && transaction.epilogue.len() == 0
+            && !transaction.flags.contains(Flags::PUBSUB);
+        let kind = if is_plain { Kind::Slots } else { Kind::Alone };
+        if !self.round.admits(kind) {
+            return self.postpone(transaction);
+        }
+        let target = match watch {
+            Some(Location::Node(node)) => node.map(Target::Node),
+            Some(Location::Moved(slot)) => Some(Target::Slot(slot)),
+            _ => Some(Target::Slot(Slot::HOME)),
+        };
+        let (reply, payload) = transaction.join();
+        let index = self.round.len();
+        let planned = self.send_transaction(
+            &transaction,
+            (kind, reply),
+            target.map(|it| (it, payload)).into_iter(),
+        );
+        if matches!(watch, Some(Location::Moved(_))) {
+            self.round.adopt_watches();
+        }
+        if self.round.is_undivided && watch.is_none() {
+            self.assume(planned, Basis::Undivided);
+        }
+        self.begin_epilogue(transaction.epilogue.clone());
+        self.round.request_bytes += transaction.bytes;
+        self.modes.sent_transactions.push((index, transaction));
+        planned
+    }
+
+    /// Plans an EXEC with one part for each block.
+    fn exec_blocks(&mut self, mut transaction: Box<Transaction>) -> Planned {
         let watch = self.modes.watch;
-        let flags = transaction.flags;
         let pushes = transaction.blocks.iter().filter(|block| block.pushes).count();
         let defers_pushes = (1..transaction.blocks.len()).contains(&pushes);
         let kind = match watch {
@@ -376,7 +527,7 @@ impl Planner<'_, '_> {
             None if defers_pushes => Kind::Alone,
             None if transaction.flushes_scripts || transaction.epilogue.len() > 0 => Kind::Alone,
             None if transaction.by_slot.is_empty() => Kind::First,
-            None if flags.contains(Flags::PUBSUB) => Kind::Alone,
+            None if transaction.flags.contains(Flags::PUBSUB) => Kind::Alone,
             None => Kind::Slots,
         };
         let only_slot =
@@ -385,33 +536,46 @@ impl Planner<'_, '_> {
         let may_overtake =
             only_slot.map_or(payloads != Payloads::None, |it| payloads.may_be_overtaken_by(it));
         if (pushes > 0 && may_overtake) || !self.round.admits(kind) {
-            self.modes.transaction = Some(transaction);
-            return Planned::Later;
+            return self.postpone(transaction);
         }
         if transaction.has_payload && self.is_sharded() {
             self.round.payloads.add(only_slot);
         }
-        self.round.effect = watch.map(|_| Effect::WatchedExec);
+        let without_slot = transaction.without_slot;
+        let owner_of = |slot: Option<Slot>| slot.map_or(without_slot, Target::Slot);
+        let target = |slot| watch.map_or(Some(owner_of(slot)), |it| it.node.map(Target::Node));
+        let (reply, blocks) = transaction.finish();
+        let parts = blocks.filter_map(|(slot, payload)| Some((target(slot)?, payload)));
+        let planned = self.send_transaction(&transaction, (kind, reply), parts);
+        if defers_pushes {
+            self.round.defer_pushes();
+        }
+        self.begin_epilogue(transaction.epilogue);
+        planned
+    }
+
+    /// Adds the parts of a transaction to a round that admits them.
+    fn send_transaction(
+        &mut self,
+        transaction: &Transaction,
+        (kind, reply): (Kind, Reply),
+        parts: impl Iterator<Item = (Target, Payload)>,
+    ) -> Planned {
+        let is_watched = self.modes.watch.is_some();
+        self.round.effect = is_watched.then_some(Effect::WatchedExec);
         self.round.changes_nodes = transaction.flushes_scripts;
         let flushes =
             if transaction.flushes_scripts { self.flushes_of_other_nodes() } else { Vec::new() };
         let class =
-            if transaction.has_only_reads && watch.is_none() { Class::Read } else { Class::Write };
-        let without_slot = transaction.without_slot;
-        let owner_of = |slot: Option<Slot>| slot.map_or(without_slot, Target::Slot);
-        let target = |slot| watch.map_or(Some(owner_of(slot)), |it| it.node.map(Target::Node));
-        let epilogue = std::mem::take(&mut transaction.epilogue);
-        let (reply, blocks) = transaction.finish();
-        let parts = blocks.filter_map(|(slot, payload)| Some((target(slot)?, payload)));
-        let planned = self.add((kind, Nature { flags, class }), reply, parts.chain(flushes));
-        if defers_pushes {
-            self.round.defer_pushes();
-        }
+            if transaction.has_only_reads && !is_watched { Class::Read } else { Class::Write };
+        self.add((kind, Nature { flags: transaction.flags, class }), reply, parts.chain(flushes))
+    }
+
+    fn begin_epilogue(&mut self, epilogue: Epilogue) {
         if epilogue.len() > 0 {
             self.modes.steps = Some(Box::new(Steps::Epilogue(epilogue)));
             self.round.keep_last_reply();
         }
-        planned
     }
 
     pub(super) fn discard(&mut self) -> Planned {

@@ -72,7 +72,12 @@ impl<T: Transport> Router<T> {
             Some(_) => Next::Finish,
             None if self.streaming_link().is_some() && !self.is_blocked() => Next::Continue,
             None if !self.is_busy() => Next::Idle,
-            None if has_left && self.is_waiting() && !self.has_unfinished_change() => Next::Close,
+            None if has_left
+                && (self.is_waiting() || self.is_held())
+                && !self.has_unfinished_change() =>
+            {
+                Next::Close
+            }
             None if self.is_blocked() && (has_left || self.closure.is_some()) => Next::Cancel,
             None => Next::Continue,
         }

@@ -17,6 +17,7 @@ use crate::gateway::link::{Hints, Link};
 use crate::gateway::outcome::{Class, Event};
 use crate::gateway::part::{Target, least};
 use crate::gateway::retry::{Cause, Decision, Redirect, Refusal, Retry, Situation};
+use crate::gateway::round::Basis;
 use crate::gateway::round::{Run, State};
 use crate::script::Sha;
 
@@ -41,11 +42,14 @@ impl<T: Transport> Router<T> {
         for _ in 0..count {
             let Some(index) = self.round.next_unsent(range.clone()) else { return };
             range.start = index + 1;
-            let target = self.round.parts[index].target;
+            let target = self.target_of(index);
             // No halted session keeps the order between parts that have moved and those that
             // cannot.
             if !self.round.passed_over.is_empty() && *previous.get_or_insert(target) != target {
                 return;
+            }
+            if self.round.basis == Basis::RefusedWatch {
+                return self.wait_for_move(index);
             }
             let redirect =
                 redirect.take().filter(|_| matches!(target, Target::Slot(_) | Target::First));
@@ -72,7 +76,7 @@ impl<T: Transport> Router<T> {
     /// The age of the longest outage for which the oldest request waits, or zero.
     pub fn outage_age(&self, now: Millis) -> Millis {
         let open = self.round.oldest_parts().filter(|&index| !self.round.is_finished(index));
-        let nodes = open.map(|index| self.node_of(self.round.parts[index].target).map(|it| it.id));
+        let nodes = open.map(|index| self.node_of(self.target_of(index)).map(|it| it.id));
         nodes.map(|node| self.outages.borrow().age(node, now)).max().unwrap_or_default()
     }
 
@@ -165,6 +169,7 @@ impl<T: Transport> Router<T> {
             is_asking,
             is_caching: part.traits.is_caching,
             unwatches: link.watches && !self.modes.watches_on(node),
+            adopts_watches: part.traits.adopts_watches,
             waited: if reports_wait {
                 cx.now.since(self.round.began).max(Millis(1))
             } else {
@@ -182,6 +187,12 @@ impl<T: Transport> Router<T> {
     #[cold]
     pub(super) fn refuse(&mut self, index: usize, refusal: impl FnOnce() -> Refusal) {
         match (self.round.parts[index].target, self.round.effect) {
+            (Target::Node(_), Some(Effect::WatchedExec))
+                if self.modes.refuse_watch(&self.layout) =>
+            {
+                self.round.basis = Basis::RefusedWatch;
+                return self.wait_for_move(index);
+            }
             (Target::Optional(_), _) | (Target::Node(_), Some(Effect::WatchedExec)) => {
                 return self.round.set(index, State::Skipped);
             }
@@ -201,9 +212,18 @@ impl<T: Transport> Router<T> {
             (Target::Node(_), _) => self.close(Closure::PrimaryChanged),
             _ => {}
         }
+        self.send_later(index, refusal);
+    }
+
+    fn send_later(&mut self, index: usize, refusal: impl FnOnce() -> Refusal) {
         self.round.set(index, State::Unsent);
         let began = self.round.began;
         self.retry.get_or_insert_with(|| Box::new(Retry::new(began))).record(index, refusal);
+    }
+
+    /// Lets an EXEC wait until its watches have moved or stayed. Their old node has ended them.
+    fn wait_for_move(&mut self, index: usize) {
+        self.send_later(index, || Refusal::new("its database is moving".to_owned(), Cause::Change));
     }
 
     /// Makes the next attempt for a stalled round, unless it must pause. Returns whether it acted.
@@ -213,6 +233,16 @@ impl<T: Transport> Router<T> {
     /// and those of its slot are behind the halt.
     #[cold]
     pub(super) fn retry(&mut self, cx: &mut Context<'_>) -> bool {
+        if self.round.basis != Basis::Nothing && self.is_plan_outdated() {
+            // The later parts are behind the same halt, so their refusals follow at once.
+            if self.round.in_flight() > 0 {
+                return false;
+            }
+            if self.may_rewind() {
+                self.rewind();
+                return true;
+            }
+        }
         let mut range = self.round.oldest_parts();
         if self.round.take_new_phase() || self.round.release_pushes(&mut self.out) {
             self.dispatch(cx, range, usize::MAX, None);
@@ -244,6 +274,9 @@ impl<T: Transport> Router<T> {
                 stats.retries.fetch_add(1, Ordering::Relaxed);
                 self.dispatch(cx, range, count, redirect);
             }
+            Decision::TimeOut(refusal) if refusal.cause == Cause::Gathering => {
+                self.give_up_gathering(cx, first_unsent)
+            }
             Decision::TimeOut(refusal) => self.time_out(cx, first_unsent, &refusal),
         }
         true
@@ -251,7 +284,7 @@ impl<T: Transport> Router<T> {
 
     /// Ends the wait of a part, and of the other unsent parts that wait for the same node.
     fn time_out(&mut self, cx: &Context<'_>, first: usize, refusal: &Refusal) {
-        let node_of = |index: usize| self.node_of(self.round.parts[index].target).map(|it| it.id);
+        let node_of = |index: usize| self.node_of(self.target_of(index)).map(|it| it.id);
         let node = if refusal.is_outage() { refusal.node } else { node_of(first) };
         let next = |index: &usize| self.round.next_unsent(index + 1..self.round.parts.len());
         let unsent = std::iter::successors(Some(first), next);

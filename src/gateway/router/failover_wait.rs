@@ -32,8 +32,10 @@ impl<T: Transport> Router<T> {
             return false;
         }
         let policy = settings.maxmemory_databases.of(cx.client.db).policy;
+        let is_protected = !DatabasePolicy::lets_evict(policy, false)
+            || self.layout.view.placement.whole.contains(self.round.db);
         settings.cluster_single_shard
-            || (part.traits.uses_data && !DatabasePolicy::lets_evict(policy, false))
+            || (part.traits.uses_data && is_protected)
             || self.names_queue(cx, &part.payload)
     }
 

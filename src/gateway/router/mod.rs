@@ -11,6 +11,7 @@ mod losses;
 mod measure;
 mod moves;
 mod outcomes;
+mod placement;
 mod receive;
 mod redirects;
 mod restore;
@@ -40,6 +41,7 @@ use super::part::{Target, least};
 use super::plan::{Modes, Planned, Planner};
 use super::remote::Remote;
 use super::retry::Retry;
+use super::round::Basis;
 use super::round::{Kind, Round, Run};
 use crate::base::{Millis, NodeId};
 use crate::commands::admission;
@@ -346,10 +348,13 @@ impl<T: Transport> Router<T> {
             self.burst_has_effect &= self.parser.buffered() > 0;
             return false;
         }
-        let first = self.planned + usize::from(self.modes.plans_again());
+        let plans_again = self.modes.plans_again();
+        let first = self.planned + usize::from(plans_again);
         let may_read_locally = self.may_read_locally(cx);
         let Router { links, batch, parser, layout, modes, round, .. } = self;
-        round.begin(cx.now, cx.rounds);
+        round.begin(cx.now, cx.client.db, cx.rounds);
+        round.is_undivided =
+            layout.view.placement.is_undivided(round.db) && !cx.settings.cluster_single_shard;
         let nodes_with = &|has: fn(Remote) -> bool| {
             links
                 .iter()
@@ -380,6 +385,9 @@ impl<T: Transport> Router<T> {
         }
         if let Some(index) = planner.latest.map(|latest| latest.command.index) {
             cx.client.shared.record_command(index);
+        }
+        if plans_again && self.round.effect != Some(Effect::Gather) {
+            self.modes.end_hold();
         }
         cx.client.shared.routed_commands.add(self.planned.saturating_sub(first) as u64);
         if cx.server.gateway_monitors.count() > 0 {
@@ -439,6 +447,9 @@ impl<T: Transport> Router<T> {
             self.publish_state(cx.client);
         }
         (0..round.own_noacks).for_each(|_| cx.count_error("NOACK "));
+        if round.basis != Basis::Nothing || round.effect.is_some() {
+            self.modes.end_round();
+        }
         round.recycle(cx.rounds);
         if std::mem::take(&mut self.is_cache_stale) {
             self.invalidate_all();
@@ -478,7 +489,7 @@ impl<T: Transport> Router<T> {
             }
             Some(Effect::WatchedExec) => self.modes.watch = None,
             Some(Effect::Close) => self.close(Closure::Ordinary),
-            Some(Effect::Search) => self.plan_again(),
+            Some(Effect::Search | Effect::Gather) => self.plan_again(),
             Some(Effect::Session | Effect::Select(_)) => self.follow_session(client),
             Some(Effect::Reset) => {
                 self.modes.reset();

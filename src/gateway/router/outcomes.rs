@@ -129,7 +129,7 @@ impl<T: Transport> Router<T> {
         }
     }
 
-    fn reply_error(&mut self, cx: &Context<'_>, indexes: &[usize], text: &str) {
+    pub(super) fn reply_error(&mut self, cx: &Context<'_>, indexes: &[usize], text: &str) {
         let parts = &self.round.parts;
         let requests = indexes.chunk_by(|&one, &other| parts[one].request == parts[other].request);
         requests.for_each(|_| cx.count_error(text));

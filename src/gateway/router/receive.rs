@@ -87,7 +87,7 @@ impl<T: Transport> Router<T> {
         match self.round.effect.filter(|_| !is_error) {
             Some(Effect::Watch) => {
                 link.watches = true;
-                self.modes.add_watch(part.target, link.node);
+                self.modes.add_watch(part, link.node, self.round.db, &self.layout);
             }
             Some(Effect::WatchedExec) => link.watches = false,
             Some(Effect::Subscription(_)) => self.on_changed(at, index),
@@ -149,6 +149,7 @@ impl<T: Transport> Router<T> {
         match refusal.cause {
             Cause::Outage(node) => self.outages.borrow_mut().confirm(node, now, now),
             Cause::Redirect(_) => self.outages.borrow_mut().end(node),
+            Cause::Gathering => self.on_gathering(at, index),
             Cause::Change | Cause::Removable => {}
         }
         self.refuse(index, || refusal);

@@ -79,7 +79,7 @@ impl<T: Transport> Router<T> {
             Action::Run(step) => step,
         };
         let Router { layout, modes, round, .. } = self;
-        round.begin(cx.now, cx.rounds);
+        round.begin(cx.now, cx.client.db, cx.rounds);
         // No step depends on the client's state on a node.
         let nodes_with = &|_| Vec::new();
         let may_read_locally = false;

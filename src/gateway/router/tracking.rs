@@ -55,7 +55,7 @@ impl<T: Transport> Router<T> {
         }
         self.modes.tracking = is_on.then_some(options);
         self.modes.gap_since.take_if(|_| !is_on);
-        self.round.begin(cx.now, cx.rounds);
+        self.round.begin(cx.now, cx.client.db, cx.rounds);
         self.round.admits_effect(Effect::Spread);
         if is_on && recipient != Recipient::OnFirst {
             self.track_primaries(cx);

@@ -5,6 +5,7 @@ use std::ops::RangeInclusive;
 
 use super::cluster::TAGS;
 use super::flushes::Flushes;
+use super::placement::Holds;
 use super::steps::{StepChecker, Stepwise};
 use super::sweeps::Sweeps;
 use crate::gateway::merge::{NO_EFFECT, may_have_run};
@@ -57,6 +58,7 @@ pub struct Checker {
     pub errors: usize,
     pub steps: StepChecker,
     pub flushes: Flushes,
+    pub holds: Holds,
     pub sweeps: Sweeps,
     /// The operations whose replies are suppressed.
     pub suppressed: BTreeSet<Operation>,
@@ -112,6 +114,10 @@ impl Checker {
 
     /// Records a write or a message. One that runs after its reply is *late*.
     pub fn on_run(&mut self, operation: Operation) {
+        // A write that has got NOACK may run late, whatever its client has done since.
+        if !self.answered.contains_key(&operation) {
+            self.holds.on_run(operation, &self.effects);
+        }
         assert!(self.effects.insert(operation), "{operation:?} has run twice");
         assert!(!self.disowned.contains(&operation), "{operation:?} has run despite its error");
         let Operation { client, number, tag } = operation;
@@ -233,7 +239,11 @@ impl Checker {
             return assert!(has_run, "{operations:?} was answered, but has not run");
         };
         let code = error.split(' ').next().unwrap_or_default();
-        assert!(self.allowed_errors.contains(&code), "unexpected error: {error}");
+        // A request across slots fails while its database is spread, and if it cannot wait or be
+        // repeated.
+        let is_refused =
+            self.holds.across.contains(&operations[0]) && ["CROSSSLOT", "TRYAGAIN"].contains(&code);
+        assert!(is_refused || self.allowed_errors.contains(&code), "unexpected error: {error}");
         assert!(operations.iter().all(|it| it.tag.is_some()), "a message has failed: {error}");
         self.errors += 1;
         if !is_write {

@@ -8,6 +8,7 @@ use bytes::BytesMut;
 use super::cache::Cache;
 use super::checker::{Checker, Expected, Operation, Outcome};
 use super::cluster::TAGS;
+use super::placement::{ACROSS, UNDECLARED};
 use super::steps::{Kind, SCRIPT, Stepwise};
 use super::subscriber::{CHANNEL, Subscriber};
 use super::sweeps;
@@ -57,6 +58,8 @@ pub struct Client {
     uses_steps: bool,
     /// The client also suppresses replies, and sends requests for all slots.
     is_extended: bool,
+    /// The client also sends requests that need a whole database, and no WATCH.
+    needs_whole: bool,
     /// The number of pipelines that it has yet to send.
     pub pipelines: usize,
     /// The client sends nothing but its subscriptions.
@@ -80,6 +83,7 @@ impl Client {
             has_sent_script: false,
             uses_steps: scenario.has_steps,
             is_extended: scenario.is_extended,
+            needs_whole: scenario.has_moves,
             pipelines: if is_dedicated { 0 } else { 8 },
             is_dedicated,
             subscriber: None,
@@ -141,6 +145,7 @@ impl Client {
                 true => self.send_stepwise(rng, checker),
                 false if self.is_extended && rng.chance(0.1) => self.send_sweep(rng),
                 false if self.is_extended && rng.chance(0.1) => self.send_suppressed(rng, checker),
+                false if self.needs_whole && rng.chance(0.1) => self.send_across(rng, checker),
                 false => self.send_request(rng),
             }
         }
@@ -173,7 +178,7 @@ impl Client {
                 let tag = rng.chance(0.5).then(|| rng.index(TAGS.len()));
                 Expected::Exec(self.transaction(tag, rng))
             }
-            6 => {
+            6 if !self.needs_whole => {
                 let outcome = self.keyed("WATCH", 1, (None, 0), rng);
                 let watch = outcome.operations[0];
                 self.expected.push_back(Expected::One(outcome));
@@ -186,6 +191,13 @@ impl Client {
             _ => Expected::One(self.command(None, rng)),
         };
         self.expected.push_back(expected);
+    }
+
+    fn send_across(&mut self, rng: &mut Rng, checker: &mut Checker) {
+        let (name, count) = if rng.chance(0.5) { (ACROSS, 2) } else { (UNDECLARED, 1) };
+        let outcome = self.keyed(name, count, (None, 0), rng);
+        checker.holds.across.insert(outcome.operations[0]);
+        self.expected.push_back(Expected::One(outcome));
     }
 
     fn send_sweep(&mut self, rng: &mut Rng) {
@@ -290,6 +302,7 @@ impl Client {
         let sha = String::from_utf8_lossy(&digest(script.as_bytes())).into_owned();
         let mut args = vec![name];
         match name {
+            UNDECLARED => args = vec!["EVAL", UNDECLARED, "1", &keys[0]],
             "EVAL" => args.extend([&script[..], "1", &keys[0]]),
             "EVALSHA" => args.extend([&sha[..], "1", &keys[0]]),
             "MSET" | "BLPOP" => args.extend(keys.iter().flat_map(|key| [&key[..], "0"])),

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use super::placement::Database;
 use crate::base::{NodeId, Rng, Slot};
 use crate::cluster::ClusterView;
 use crate::cluster::view::ViewNode;
@@ -54,6 +55,7 @@ pub struct Cluster {
     migration: Option<(usize, usize)>,
     /// A tag that no node serves for the moment.
     paused: Option<usize>,
+    pub database: Database,
     /// Increases with each change that a view shows.
     pub version: u64,
     /// The number of times that a slot has changed its owner.
@@ -73,7 +75,16 @@ impl Cluster {
         let nodes = (0..NODES).map(node).collect();
         let primaries = [0, 2, 4];
         let owners = [0, 0, 1, 1, 2, 2];
-        Cluster { nodes, primaries, owners, migration: None, paused: None, version: 0, moves: 0 }
+        Cluster {
+            nodes,
+            primaries,
+            owners,
+            migration: None,
+            paused: None,
+            database: Database::default(),
+            version: 0,
+            moves: 0,
+        }
     }
 
     pub fn index_of(&self, id: NodeId) -> usize {
@@ -86,6 +97,9 @@ impl Cluster {
 
     /// The primary that has a tag's keys.
     pub fn holder(&self, tag: usize) -> usize {
+        if self.database.is_whole() {
+            return self.owner(0);
+        }
         let migration = self.migration.filter(|it| it.0 == tag);
         migration.map_or(self.owner(tag), |it| self.primaries[it.1])
     }
@@ -114,7 +128,9 @@ impl Cluster {
         });
         let start = |tag: usize| Slot::of(if tag == 0 { b"" } else { TAGS[tag].as_bytes() });
         let runs: Vec<_> = (0..TAGS.len()).map(|tag| (start(tag), self.owner(tag))).collect();
-        template.with(me, nodes.collect(), &runs)
+        let mut view = template.with(me, nodes.collect(), &runs);
+        view.placement = self.database.view();
+        view
     }
 
     /// The reason why a node does not run a request for a tag, or one without keys.
@@ -126,6 +142,10 @@ impl Cluster {
         let Some(tag) = tag else {
             return (!self.primaries.contains(&node)).then_some(("TRYAGAIN replica", None));
         };
+        if self.database.is_held {
+            return Some(("TRYAGAIN held", None));
+        }
+        let tag = if self.database.is_whole() { 0 } else { tag };
         let target = self.migration.filter(|it| it.0 == tag).map(|it| self.primaries[it.1]);
         match target {
             _ if self.paused == Some(tag) => Some(("TRYAGAIN paused", None)),
@@ -141,14 +161,19 @@ impl Cluster {
         let shard = rng.index(SHARDS);
         let node = rng.index(NODES);
         let has_other_tag = self.owners.iter().filter(|&&it| it == self.owners[tag]).count() > 1;
-        let may_move = self.migration.is_none() && self.owners[tag] != shard && has_other_tag;
+        let may_move = self.migration.is_none()
+            && self.owners[tag] != shard
+            && has_other_tag
+            && !self.database.is_moving();
         match rng.below(8) {
             0 => self.fail_over(shard),
             1 if may_move => {
                 self.owners[tag] = shard;
                 self.moves += 1;
             }
-            2 if may_move => self.migration = Some((tag, shard)),
+            2 if may_move && !(tag == 0 && self.database.is_whole()) => {
+                self.migration = Some((tag, shard))
+            }
             3 => self.finish_migration(),
             4 => self.paused = self.paused.xor(Some(tag)),
             5 => self.nodes[node].scripts.clear(),
@@ -158,6 +183,13 @@ impl Cluster {
                 _ => {}
             },
         }
+        self.version += 1;
+    }
+
+    /// Takes the next step of a move of the database, which never overlaps with a migration.
+    pub fn move_database(&mut self, aborts: bool) {
+        self.finish_migration();
+        self.moves += u64::from(self.database.advance(aborts));
         self.version += 1;
     }
 
@@ -200,6 +232,9 @@ impl Cluster {
     pub fn settle(&mut self, lasting: Option<Health>, rng: &mut Rng) {
         self.finish_migration();
         self.paused = None;
+        while self.database.is_moving() {
+            self.move_database(false);
+        }
         self.nodes.iter_mut().for_each(Node::recover);
         let victim = &mut self.nodes[self.primaries[rng.index(SHARDS)]];
         if let Some(health) = lasting.filter(|_| !victim.has_gateway) {

@@ -336,7 +336,11 @@ impl Connection {
         let is_bounded = held <= bound || gateway.retries() != self.retries_before;
         assert!(is_bounded, "the router holds too much: {held} bytes");
         has_progressed |= self.router.measured().is_some();
-        match self.router.next(self.has_left) {
+        let holds = &mut env.checker.holds;
+        if self.has_left && holds.waiting.contains(&self.client.id) {
+            holds.tally.departed += usize::from(holds.departed.insert(self.client.id));
+        }
+        match self.router.next(self.has_left && env.flaw != Some(Flaw::HangUpsAreIgnored)) {
             Next::Finish
                 if self.client.is_dedicated && env.flaw == Some(Flaw::ClosingIsIgnored) => {}
             Next::Finish | Next::Close => return Turn::Closed,

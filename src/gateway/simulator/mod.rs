@@ -7,6 +7,7 @@ mod client;
 mod cluster;
 mod driver;
 mod flushes;
+mod placement;
 mod session;
 mod steps;
 mod subscriber;

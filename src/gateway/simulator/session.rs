@@ -8,11 +8,14 @@ use super::checker::Operation;
 use super::client::{digest, is_read, parse_key};
 use super::cluster::{Obstacle, TAGS};
 use super::flushes;
+use super::placement::UNDECLARED;
 use super::steps::{Stored, has_room};
 use super::subscriber::CHANNEL;
 use super::sweeps::{self, Caller};
 use super::world::{Environment, Flaw};
+use crate::base::Millis;
 use crate::base::NodeId;
+use crate::commands::gateway::gathering::GATHERING_TEXT;
 use crate::commands::gateway::refusals::HALTED_TEXT;
 use crate::commands::gateway::scope::Scope;
 use crate::resp::{Encoder, ReplyDecoder, Value};
@@ -60,6 +63,8 @@ pub struct Session {
     /// The scripts that PEER SCRIPT has supplied. No flush comes between that and their use.
     supplied: BTreeSet<[u8; 40]>,
     blocked: Option<Args>,
+    /// PEER GATHER, and the end of its wait.
+    gathering: Option<(Args, Millis)>,
     /// The scope of PEER NARROW.
     scope: Option<Scope>,
     /// A step that [`Flaw::StepsAreAnsweredEarly`] has answered, and has not run.
@@ -68,7 +73,7 @@ pub struct Session {
 
 fn keys(args: &Args) -> Vec<&Bytes> {
     match &args[0][..] {
-        b"MGET" => args[1..].iter().collect(),
+        b"MGET" | b"RPOPLPUSH" => args[1..].iter().collect(),
         b"MSET" => args[1..].iter().step_by(2).collect(),
         b"EVAL" | b"EVALSHA" => vec![&args[3]],
         b"PUBLISH" => vec![&args[2]],
@@ -112,13 +117,14 @@ impl Session {
             queued: None,
             supplied: BTreeSet::new(),
             blocked: None,
+            gathering: None,
             scope: None,
             postponed: None,
         }
     }
 
     pub fn is_blocked(&self) -> bool {
-        self.blocked.is_some()
+        self.blocked.is_some() || self.gathering.is_some()
     }
 
     /// Answers a blocked request as if it had timed out, which [`Flaw::CancelsReplyNil`] does.
@@ -133,6 +139,9 @@ impl Session {
         }
         if let Some(step) = self.postponed.take_if(|_| env.rng.chance(0.01)) {
             self.record(env, b"DEL", step);
+        }
+        if self.gathering.is_some() {
+            return self.end_gathering(env);
         }
         if let Some(args) = self.blocked.take() {
             match self.obstacle(env, &args) {
@@ -152,11 +161,46 @@ impl Session {
         if args[0] == "PEER" && matches!(&args[1][..], b"ROOM" | b"TAKE" | b"PUT") {
             self.serve(env, args.split_off(1));
             self.is_asking = false;
+        } else if args[0] == "PEER" && args[1] == "GATHER" {
+            self.gather(env, args);
         } else if args[0] == "PEER" {
             self.peer(env, &args);
         } else {
             self.serve(env, args);
             self.is_asking &= self.queued.is_some();
+        }
+        true
+    }
+
+    fn gather(&mut self, env: &mut Environment, args: Args) {
+        if self.is_halted {
+            return self.refuse(env, (HALTED_TEXT, None), &args);
+        }
+        env.cluster.database.is_wanted = !env.cluster.database.is_whole();
+        let holds = &mut env.checker.holds;
+        match args.get(4) {
+            Some(_) => holds.tally.overtaken += 1,
+            None => {
+                holds.tally.held += 1;
+                holds.waiting.insert(self.client);
+            }
+        }
+        let end = env.now + Millis(number(&args[3]) as u64);
+        self.gathering = Some((args, end));
+    }
+
+    /// Replies to PEER GATHER, and returns true, if its wait is over.
+    fn end_gathering(&mut self, env: &mut Environment) -> bool {
+        let database = &mut env.cluster.database;
+        let is_over = database.is_undivided() || database.is_being_spread();
+        let Some((args, _)) = self.gathering.take_if(|(_, end)| is_over || env.now >= *end) else {
+            database.is_wanted = true;
+            return false;
+        };
+        env.checker.holds.waiting.remove(&self.client);
+        match args.get(4) {
+            Some(error) => self.out.error(error),
+            None => self.out.ok(),
         }
         true
     }
@@ -195,7 +239,13 @@ impl Session {
             (b"MULTI" | b"INFO" | b"AUTH" | b"HELLO" | b"CLIENT", _) => None,
             (b"PUBLISH", _) if self.is_home => None,
             _ if self.scope.is_some() => None,
-            (_, Some(queued)) => queued.iter().find_map(|it| self.obstacle(env, it)),
+            (_, Some(queued)) => {
+                let tags: BTreeSet<_> =
+                    queued.iter().flat_map(keys).map(|it| parse_key(it).0.tag).collect();
+                let is_outdated = tags.len() > 1 && !env.cluster.database.is_undivided();
+                let outdated = is_outdated.then_some(("TRYAGAIN placement changed", None));
+                queued.iter().find_map(|it| self.obstacle(env, it)).or(outdated)
+            }
             _ => self.obstacle(env, &args),
         };
         if let Some(obstacle) = obstacle {
@@ -236,11 +286,28 @@ impl Session {
             }
             (name, _) if name.ends_with(b"SUBSCRIBE") => self.change_subscriptions(&args),
             (b"BLPOP", _) => self.blocked = Some(args),
+            (b"EVAL", _) if args[1] == UNDECLARED && !env.cluster.database.is_undivided() => {
+                self.refuse_script(env, &args)
+            }
             _ if refuses_script => {
                 self.refuse(env, ("NOSCRIPT here", None), &args);
             }
             _ => self.run(env, &args),
         }
+    }
+
+    /// Ends a script at its first call, which needs a whole database.
+    fn refuse_script(&mut self, env: &mut Environment, args: &Args) {
+        if env.cluster.database.is_being_spread() {
+            return self.out.error("CROSSSLOT declared spread");
+        }
+        env.cluster.database.is_wanted = true;
+        let (operation, _) = parse_key(&args[3]);
+        if env.flaw == Some(Flaw::RefusedScriptsRun) {
+            self.record(env, b"EVAL", operation);
+        }
+        env.checker.holds.refused.insert(operation);
+        self.refuse(env, (GATHERING_TEXT, None), args);
     }
 
     fn change_state(&mut self, env: &mut Environment, args: &Args) {
@@ -303,7 +370,13 @@ impl Session {
             return Some(("TRYAGAIN expired", None));
         }
         let tags: BTreeSet<_> = keys(args).into_iter().map(|key| parse_key(key).0.tag).collect();
-        assert!(tags.len() <= 1, "{args:?} has keys of several slots");
+        if tags.len() > 1 && !env.cluster.database.is_undivided() {
+            assert!(
+                env.cluster.database.view().moved.contains(0),
+                "{args:?} has keys of several slots"
+            );
+            return Some(("TRYAGAIN placement changed", None));
+        }
         env.cluster.obstacle(self.node, tags.into_iter().next().flatten(), self.is_asking)
     }
 

@@ -5,8 +5,14 @@ use crate::base::rng::simulator_seeds;
 use crate::base::seeds;
 use crate::engine::testing::Local;
 
-const PLANNED: Scenario =
-    Scenario { has_failures: false, contains_outages: false, has_steps: false, is_extended: false };
+const PLANNED: Scenario = Scenario {
+    has_failures: false,
+    contains_outages: false,
+    has_steps: false,
+    is_extended: false,
+    has_moves: false,
+};
+const MOVING: Scenario = Scenario { has_moves: true, ..PLANNED };
 const FAILING: Scenario = Scenario { has_failures: true, ..PLANNED };
 const PLANNED_CONTAINED: Scenario = Scenario { contains_outages: true, ..PLANNED };
 const CONTAINED: Scenario = Scenario { contains_outages: true, ..FAILING };
@@ -87,6 +93,14 @@ fn planned_changes_lose_no_reply_and_no_slot() {
 }
 
 #[test]
+fn moves_of_the_database_neither_repeat_nor_reorder_a_request() {
+    let mut tally = run(simulator_seeds(30), MOVING);
+    tally += run(simulator_seeds(10), Scenario { has_moves: true, ..CONTAINED });
+    let holds = tally.holds;
+    assert_reached(holds.held * holds.repeated * holds.overtaken * holds.departed > 0, &tally);
+}
+
+#[test]
 fn subscriber_gets_its_writes_replies_before_a_failover_closes_it() {
     for seed in [8, 79] {
         run(seed..seed + 1, EXTENDED);
@@ -161,6 +175,8 @@ fn each_flaw_is_found_by_its_checker() {
         (Flaw::MovedSlotsAreSkipped, EXTENDED, 0, "DBSIZE has counted"),
         (Flaw::ScopesAreIgnored, EXTENDED, 0, "KEYS has covered"),
         (Flaw::TargetsAreSkipped, EXTENDED, 123, "FLUSHDB has covered"),
+        (Flaw::HangUpsAreIgnored, MOVING, 0, "after its client has left"),
+        (Flaw::RefusedScriptsRun, MOVING, 0, "has run twice"),
     ];
     for (flaw, scenario, first_seed, expected) in flaws {
         let found = (first_seed..first_seed + 300).find(|&seed| {

@@ -8,6 +8,7 @@ use super::checker::Checker;
 use super::client::{Client, LARGE};
 use super::cluster::{Cluster, Health, NODES, TAGS};
 use super::driver::{Connection, Gateway, Stop, Turn};
+use super::placement::HoldTally;
 use super::session::Identity;
 use super::steps::StepTally;
 use super::wire::SharedWire;
@@ -70,6 +71,8 @@ pub enum Flaw {
     MovedSlotsAreSkipped,
     ScopesAreIgnored,
     TargetsAreSkipped,
+    HangUpsAreIgnored,
+    RefusedScriptsRun,
 }
 
 /// The conditions of a run.
@@ -81,6 +84,8 @@ pub struct Scenario {
     pub has_steps: bool,
     /// Clients also suppress replies and send requests for all slots, and gateways stop.
     pub is_extended: bool,
+    /// The database is gathered and spread, and clients send requests that need it whole.
+    pub has_moves: bool,
 }
 
 /// What all runs share, because it is slow to create.
@@ -112,6 +117,7 @@ pub struct Tally {
     pub blocked_stops: usize,
     pub divisions: usize,
     pub steps: StepTally,
+    pub holds: HoldTally,
 }
 
 impl AddAssign for Tally {
@@ -127,6 +133,7 @@ impl AddAssign for Tally {
         self.blocked_stops += other.blocked_stops;
         self.divisions += other.divisions;
         self.steps += other.steps;
+        self.holds += other.holds;
     }
 }
 
@@ -195,7 +202,10 @@ impl<'a> World<'a> {
             },
             ..Settings::default()
         };
-        let cluster = Cluster::new(&nodes, &mut rng);
+        let mut cluster = Cluster::new(&nodes, &mut rng);
+        if scenario.has_moves {
+            cluster.database.allow_gathering();
+        }
         let wires = Vec::new();
         let now = Millis(1_000_000);
         let portion_max = [None, None, Some(8), Some(4096)][rng.index(4)];
@@ -273,6 +283,7 @@ impl<'a> World<'a> {
         }
         self.tally.suppressed = self.env.checker.suppressed.len();
         self.tally.divisions = self.env.checker.sweeps.divisions;
+        self.tally.holds = self.env.checker.holds.tally;
         let retries = self.gateways.iter().map(Gateway::retries).sum();
         let revocations = self.env.revoked.len();
         let raced_entries = self.env.checker.flushes.races;
@@ -298,7 +309,7 @@ impl<'a> World<'a> {
     }
 
     fn disturb(&mut self) {
-        let Environment { cluster, wires, rng, .. } = &mut self.env;
+        let Environment { cluster, wires, rng, checker, .. } = &mut self.env;
         let index = rng.index(self.connections.len());
         let connection = &mut self.connections[index];
         let wire = wires.get(rng.index(wires.len().max(1))).filter(|it| !it.borrow().is_home);
@@ -306,6 +317,16 @@ impl<'a> World<'a> {
             (0..20, _) => cluster.change(rng),
             (20..22, _) => connection.is_stalled ^= true,
             (22, _) => {
+                connection.has_left = true;
+                connection.client.pipelines = 0;
+            }
+            (180.., _) if self.scenario.has_moves => {
+                let database = &cluster.database;
+                if database.is_moving() || database.is_wanted || rng.chance(0.3) {
+                    cluster.move_database(rng.chance(0.1));
+                }
+            }
+            (170..180, _) if checker.holds.waiting.contains(&connection.client.id) => {
                 connection.has_left = true;
                 connection.client.pipelines = 0;
             }
@@ -418,6 +439,9 @@ impl<'a> World<'a> {
     fn finish(&mut self) {
         let deadline = self.env.now + FINISH_WITHIN;
         for _ in 0..100_000 {
+            while self.env.cluster.database.is_wanted && !self.env.cluster.database.is_undivided() {
+                self.counting_moves(|world| world.env.cluster.move_database(false));
+            }
             if self.step(1.0) || self.step(1.0) {
                 continue;
             }

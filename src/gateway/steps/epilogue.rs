@@ -10,7 +10,7 @@ use crate::gateway::context::Context;
 use crate::gateway::reply::aborted_exec;
 use crate::resp::{Encoder, OwnedRequest, RawRequest, scanner};
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(in crate::gateway) struct Epilogue {
     /// The commands that have yet to run.
     commands: VecDeque<OwnedRequest>,

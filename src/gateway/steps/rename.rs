@@ -9,6 +9,7 @@
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
+use super::Verdict;
 use super::{Action, Step, fail};
 use crate::base::Slot;
 use crate::commands::gateway::rename::{SMALL_VALUE, TOO_LARGE, size_max};
@@ -16,7 +17,6 @@ use crate::gateway::context::Context;
 use crate::gateway::merge::{UNEXPECTED, may_have_run};
 use crate::gateway::outcome::Class;
 use crate::resp::{RawRequest, encode_command, scanner};
-use crate::state::metrics::incompatible::{Conflict, KeySpan, Reason};
 
 /// A value that outgrows so many probes is refused.
 const PROBES_MAX: u32 = 4;
@@ -73,12 +73,12 @@ impl Rename {
     }
 
     pub(super) fn resume(&mut self, reply: Vec<u8>, cx: &Context<'_>) -> Action {
-        let action = self.next_action(reply, cx);
-        if matches!(&action, Action::Reply(reply) if reply.starts_with(b"-CROSSSLOT ")) {
-            let keys = KeySpan::of([&self.source[..], &self.destination]);
-            cx.record_refusal(Conflict::new(Reason::NotEvictable, "rename", keys));
+        match self.next_action(reply, cx) {
+            Action::Reply(reply) if reply.starts_with(b"-CROSSSLOT ") => {
+                Action::PlanAgain(Verdict::NotEvictable)
+            }
+            action => action,
         }
-        action
     }
 
     fn next_action(&mut self, reply: Vec<u8>, cx: &Context<'_>) -> Action {

@@ -72,7 +72,7 @@ impl LockedSlots<'_> {
         for place in keyspace.occupied(db).map(|slot| Place { db, slot }) {
             keyspace.with_slot(place, |store| {
                 let mut hashes = Vec::new();
-                if !keyspace.is_hidden(place.slot) {
+                if !keyspace.is_hidden(place) || keyspace.hidden_slots().is_foreign(place) {
                     store.table().each(|it| {
                         hashes.extend(keeps(place.slot, it).then(|| keyspace.hash(it.key())))
                     });

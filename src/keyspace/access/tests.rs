@@ -494,9 +494,9 @@ fn the_sweep_locks_no_slot_before_its_time_and_forgets_none() {
     };
     assert!(run(5, 1000).round_ended, "blocks of slots are passed over");
 
-    keyspace.hide(&[Slot::of(b"goes")].into_iter().collect());
+    keyspace.hide(&[Slot::of(b"goes")].into_iter().collect(), &Default::default());
     assert_eq!(run(6, 1000).removed, 0);
-    keyspace.hide(&SlotSet::empty());
+    keyspace.hide(&SlotSet::empty(), &Default::default());
     // The databases are swapped after the sweeper has entered the key's block, but before it
     // reaches the key's slot.
     assert_eq!(run(6, Slot::of(b"goes").index() / 64 + 1).removed, 0);

@@ -195,8 +195,9 @@ impl Sampler {
             _ => keyspace.random_slot(db, expiring, draw.rng),
         };
         // An import may still remove a key's expiry, so a volatile policy leaves its keys alone.
-        let is_shown =
-            |slot: &Option<Slot>| !(expiring && slot.is_some_and(|it| keyspace.is_hidden(it)));
+        let is_shown = |slot: &Option<Slot>| {
+            !(expiring && slot.is_some_and(|slot| keyspace.is_hidden(Place { db, slot })))
+        };
         let slot = (0..HIDDEN_TRIES).map(|_| next()).find(is_shown).flatten()?;
         keyspace.prefetch_slot(Place { db, slot });
         Some((Place { db, slot }, draw.rng.next_u64()))

@@ -168,7 +168,7 @@ impl AllSlots<'_, '_> {
             ahead.before(slot);
             let position = if slot == first { position % POSITIONS_END } else { 0 };
             let next = self.look(slot, |store| {
-                if store.is_empty() || self.keyspace.is_hidden(slot) {
+                if store.is_empty() || self.is_hidden(slot) {
                     return None;
                 }
                 self.walk_table(store.table(), position, &mut left, |entry| {
@@ -225,7 +225,7 @@ impl AllSlots<'_, '_> {
 
     /// Calls `each` for up to `count` keys of a slot.
     pub fn scan_slot(&self, slot: Slot, count: usize, mut each: impl FnMut(EntryRef<'_>)) {
-        if self.keyspace.is_hidden(slot) {
+        if self.is_hidden(slot) {
             return;
         }
         self.look(slot, |store| {
@@ -254,19 +254,42 @@ impl AllSlots<'_, '_> {
         self.size_at(Place { db: self.db(), slot })
     }
 
-    /// A function that returns the number of a slot's keys in all databases, and their bytes.
+    /// A function that returns the number of a routing slot's keys in all databases, and their
+    /// bytes.
     pub fn slot_sizes(&self) -> impl Fn(Slot) -> (usize, u64) {
         let databases: SmallVec<u8, 16> = self.keyspace.allocated_numbers().collect();
-        move |slot| {
-            let sizes = databases.iter().map(|&db| self.size_at(Place { db, slot }));
-            sizes.fold((0, 0), |sum, size| (sum.0 + size.0, sum.1 + size.1))
+        move |slot| sum(databases.iter().map(|&db| self.routed_size(db, slot)))
+    }
+
+    /// The number of a routing slot's keys in one database, and their bytes.
+    #[must_use]
+    pub fn routed_size(&self, db: u8, slot: Slot) -> (usize, u64) {
+        sum(self.routed_to(db, slot).map(|slot| self.size_at(Place { db, slot })))
+    }
+
+    /// The slots of a database whose keys belong to a routing slot: all or none in a whole
+    /// database, and otherwise that slot. The keys that a move has brought or left belong to none.
+    fn routed_to(&self, db: u8, slot: Slot) -> impl Iterator<Item = Slot> {
+        let hidden = self.keyspace.hidden_slots();
+        let is_whole = hidden.is_whole(db);
+        let all = (is_whole && slot == Slot::HOME).then(|| self.slots_from(db, 0));
+        let slots = all.into_iter().flatten().chain((!is_whole).then_some(slot));
+        slots.filter(move |&slot| !hidden.is_foreign(Place { db, slot }))
+    }
+
+    /// Calls `each` for up to `count` keys of a routing slot, expired ones included.
+    pub fn each_routed(&self, slot: Slot, count: usize, mut each: impl FnMut(EntryRef<'_>)) {
+        let mut left = count;
+        for slot in self.routed_to(self.db(), slot) {
+            self.each_in_slot(slot, left, |entry| {
+                left -= 1;
+                each(entry);
+            });
         }
     }
 
-    /// The bytes of one slot of one database.
-    #[must_use]
-    pub fn bytes_at(&self, place: Place) -> u64 {
-        self.size_at(place).1
+    fn is_hidden(&self, slot: Slot) -> bool {
+        self.keyspace.is_hidden(Place { db: self.db(), slot })
     }
 
     #[inline]
@@ -426,7 +449,7 @@ impl AllSlots<'_, '_> {
         let crowded = self.keyspace.crowded_slots(self.db(), keys / occupied);
         self.held_lens().for_each(|(slot, len)| crowded.update(slot, len));
         let mut point = rng.index(keys.max(1));
-        for slot in crowded.slots.iter().filter(|slot| !self.keyspace.is_hidden(*slot)) {
+        for slot in crowded.slots.iter().filter(|slot| !self.is_hidden(*slot)) {
             let len = self.look(slot, |store| {
                 crowded.update(slot, store.len());
                 if crowded.slots.contains(slot) { store.len() } else { 0 }
@@ -471,7 +494,7 @@ impl AllSlots<'_, '_> {
 
     /// The number of keys in a slot, or 0 if the slot is hidden.
     fn visible_len(&self, slot: Slot) -> usize {
-        if self.keyspace.is_hidden(slot) { 0 } else { self.slot_len(slot) }
+        if self.is_hidden(slot) { 0 } else { self.slot_len(slot) }
     }
 
     /// False if the slot is known to be empty without locking it.
@@ -506,6 +529,10 @@ impl AllSlots<'_, '_> {
             }
         }
     }
+}
+
+fn sum(sizes: impl Iterator<Item = (usize, u64)>) -> (usize, u64) {
+    sizes.fold((0, 0), |sum, size| (sum.0 + size.0, sum.1 + size.1))
 }
 
 /// The numbers of keys and buckets that a page may still visit.

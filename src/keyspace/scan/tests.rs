@@ -250,13 +250,13 @@ fn all_slots_needs_the_declaration_and_no_slot_locks() {
 #[test]
 fn hidden_keys_are_not_counted_while_their_slot_is_locked() {
     let keyspace = keyspace();
-    keyspace.hide(&[Slot::of(b"hidden")].into_iter().collect());
+    keyspace.hide(&[Slot::of(b"hidden")].into_iter().collect(), &Default::default());
     set(&keyspace, "hidden", Lifetime::Until(NOW + Millis(1)));
     set(&keyspace, "shown", Lifetime::Forever);
     change(&keyspace, "hidden", |locked, _| {
         assert_eq!(locked.keyspace().visible_counts(0), (1, 0));
     });
-    keyspace.hide(&Default::default());
+    keyspace.hide(&Default::default(), &Default::default());
     assert_eq!(keyspace.visible_counts(0), (2, 1));
 }
 

@@ -50,7 +50,7 @@ use super::lock::KeyspaceGuard;
 use super::slot_store::SlotStore;
 use super::string::StrRef;
 use super::table::Table;
-use crate::base::{Millis, Slot, SlotSet};
+use crate::base::{Millis, Places, Slot};
 
 /// The highest epoch. After it, the stored epochs are cleared and numbering starts again.
 const EPOCH_MAX: u16 = if cfg!(test) { 3 } else { u16::MAX - 1 };
@@ -117,8 +117,8 @@ type Frontiers = BTreeMap<(u8, Slot), Frontier>;
 /// The state that writers share with the snapshot in progress.
 struct Active {
     epoch: u16,
-    /// The slots that the snapshot covers. `None` means all.
-    slots: Option<SlotSet>,
+    /// The keys that the snapshot covers. `None` means all.
+    places: Option<Places>,
     /// For each database index: its number at the start of the snapshot, if it had keys.
     numbers: Box<[Option<u8>]>,
     lanes: Box<[Mutex<Captured>]>,
@@ -135,8 +135,8 @@ struct Active {
 }
 
 impl Active {
-    fn covers(&self, slot: Slot) -> bool {
-        self.slots.as_ref().is_none_or(|slots| slots.contains(slot))
+    fn covers(&self, db: u8, slot: Slot) -> bool {
+        self.places.as_ref().is_none_or(|places| places.contains(db, slot))
     }
 
     fn frontiers(&self, slot: Slot) -> MutexGuard<'_, Frontiers> {
@@ -293,7 +293,7 @@ impl Keyspace {
         if self.is_due(store)
             && !store.is_empty()
             && let Some(active) = &*self.snapshots.active.load()
-            && active.covers(place.slot)
+            && active.covers(place.db, place.slot)
             && let Some(db) = active.numbers[self.index_of(place.db)]
         {
             if store.elements_expire() {
@@ -321,7 +321,7 @@ impl Keyspace {
         let active = self.snapshots.active.load();
         // The snapshot may have just been cancelled.
         let Some(active) = &*active else { return };
-        let is_wanted = !store.is_empty() && active.covers(place.slot);
+        let is_wanted = !store.is_empty() && active.covers(place.db, place.slot);
         let db = active.numbers[self.index_of(place.db)].filter(|_| is_wanted);
         let Some(db) = db else {
             // The slot has no key that the snapshot needs.
@@ -336,7 +336,7 @@ impl Keyspace {
 }
 
 impl Keyspace {
-    /// Starts a snapshot of the dataset, or of `slots`. Returns `None` if one is in progress.
+    /// Starts a snapshot of the dataset, or of `places`. Returns `None` if one is in progress.
     /// `encoder` is called several times. See the module docs.
     ///
     /// # Panics
@@ -344,7 +344,7 @@ impl Keyspace {
     pub fn begin_snapshot(
         &self,
         guard: &KeyspaceGuard<'_>,
-        slots: Option<SlotSet>,
+        places: Option<Places>,
         mut encoder: impl FnMut() -> Box<dyn Encode>,
     ) -> Option<SnapshotIter> {
         assert!(
@@ -363,9 +363,9 @@ impl Keyspace {
         let mut numbers = vec![None; self.databases()].into_boxed_slice();
         let mut counts = Vec::new();
         for db in 0..=(self.databases() - 1) as u8 {
-            let (keys, expires) = match &slots {
+            let (keys, expires) = match &places {
                 None => self.counts(db),
-                Some(slots) => self.counts_of(db, slots),
+                Some(places) => self.counts_of(db, places),
             };
             if keys > 0 {
                 numbers[self.index_of(db)] = Some(db);
@@ -375,7 +375,7 @@ impl Keyspace {
         let todo = counts.iter().rev().map(|count| (count.db, self.index_of(count.db))).collect();
         let active = Arc::new(Active {
             epoch,
-            slots,
+            places,
             numbers,
             lanes: (0..LANES).map(|_| Mutex::new(Captured::new(encoder()))).collect(),
             frontiers: (0..LANES).map(|_| Mutex::default()).collect(),
@@ -391,8 +391,8 @@ impl Keyspace {
     }
 
     /// (keys, keys with an expiry) in some slots of a database.
-    fn counts_of(&self, db: u8, slots: &SlotSet) -> (usize, usize) {
-        let occupied = self.occupied(db).filter(|slot| slots.contains(*slot));
+    fn counts_of(&self, db: u8, places: &Places) -> (usize, usize) {
+        let occupied = self.occupied(db).filter(|slot| places.contains(db, *slot));
         occupied.fold((0, 0), |(keys, expires), slot| {
             let store = self.slot(Place { db, slot }).lock();
             (keys + store.len(), expires + store.expires())

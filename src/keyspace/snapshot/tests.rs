@@ -3,7 +3,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use proptest::prelude::*;
 
 use super::*;
-use crate::base::{KeyHasher, Rng};
+use crate::base::{KeyHasher, Rng, SlotSet};
 use crate::keyspace::string::INLINE_MAX;
 use crate::keyspace::sweep::Removed;
 use crate::keyspace::{
@@ -346,8 +346,10 @@ impl World {
     fn begin(&mut self) {
         let guard = self.keyspace.keyspace_lock().exclusive();
         let slots = self.slots();
-        let begin =
-            || self.keyspace.begin_snapshot(&guard, slots.clone(), || Box::<Plain>::default());
+        let begin = || {
+            self.keyspace
+                .begin_snapshot(&guard, slots.clone().map(Into::into), || Box::<Plain>::default())
+        };
         let mut walk = begin();
         assert_eq!(walk.is_some(), self.walk.is_none(), "one at a time");
         if walk.is_none() && self.walks.is_multiple_of(2) {

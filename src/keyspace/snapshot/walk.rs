@@ -111,7 +111,7 @@ impl SnapshotIter {
                     continue;
                 }
             }
-            if !self.active.covers(self.slot) {
+            if !self.active.covers(db, self.slot) {
                 self.next_slot();
                 continue;
             }

@@ -54,9 +54,6 @@ pub trait CommandKeys {
     /// Whether a script can call a command of this name that may need the whole keyspace.
     fn needs_whole_keyspace(&self, name: &[u8]) -> bool;
 
-    /// Whether this is the name of a write command.
-    fn is_write(&self, name: &[u8]) -> bool;
-
     /// What the command of this name does, if a deleting script may call it.
     fn cleanup_by(&self, name: &[u8]) -> Option<Cleanup>;
 }
@@ -68,7 +65,7 @@ pub struct Proof {
     /// uses as command names.
     command_args: Option<Box<[usize]>>,
     names_whole_keyspace_command: bool,
-    only_reads: bool,
+
     deleting: Option<Box<Deleting>>,
 }
 
@@ -81,11 +78,10 @@ impl Proof {
         let Some(calls) = calls.flatten() else {
             return Proof { names_whole_keyspace_command: true, ..Proof::default() };
         };
-        let reads = |site: &sites::Site<'_>| site.name().is_some_and(|it| !commands.is_write(it));
         Proof {
             command_args: closed::command_args(&calls, commands),
             names_whole_keyspace_command: calls.names_whole_keyspace_command,
-            only_reads: calls.is_complete() && calls.sites.iter().all(reads),
+
             deleting: Deleting::of(&calls, commands).map(Box::new),
         }
     }
@@ -104,12 +100,6 @@ impl Proof {
     #[must_use]
     pub fn names_whole_keyspace_command(&self) -> bool {
         self.names_whole_keyspace_command
-    }
-
-    /// Whether each call names its command in a literal, and none is a write.
-    #[must_use]
-    pub fn only_reads(&self) -> bool {
-        self.only_reads
     }
 
     /// Whether the script calls commands, and each call visibly lists keys or removes data.

@@ -24,10 +24,6 @@ impl CommandKeys for Commands {
         name == b"scan"
     }
 
-    fn is_write(&self, name: &[u8]) -> bool {
-        matches!(name, b"set" | b"del")
-    }
-
     fn cleanup_by(&self, _: &[u8]) -> Option<super::Cleanup> {
         None
     }
@@ -278,30 +274,6 @@ fn command_name_in_argv_is_checked_for_each_call() {
         redis.call(ARGV[1 + 1], 'x')
         ",
     );
-}
-
-#[test]
-fn script_only_reads_if_it_has_no_hidden_call_and_names_no_write() {
-    let only_reads = |source: &str| Proof::of(source.as_bytes(), &Commands).only_reads();
-    for source in [
-        "return redis.pcall('get', ARGV[1] .. 'set')",
-        "return pcall(redis.call, 'get', 'x')",
-        "local call, name = redis.call, 'get' return call(name, 'x')",
-        "local job = {load = 1, call = tostring} if job.load == 2 then print(job.call('set')) end",
-    ] {
-        assert!(only_reads(source), "{source}");
-    }
-    for source in [
-        "redis.call('get', 'x') server.call('set', 'x', 1)",
-        "local call = redis.call pcall(call, 'del', 'x')",
-        "local name = 'get' name = 'del' redis.call(name, 'x')",
-        "redis.call(ARGV[1], 'x')",
-        "local t = {redis.call} t[1]('del', 'x')",
-        "local t = {redis} t[1]['ca' .. 'll']('del', 'x')",
-        "loadstring(ARGV[1])()",
-    ] {
-        assert!(!only_reads(source), "{source}");
-    }
 }
 
 #[test]

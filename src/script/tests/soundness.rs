@@ -15,10 +15,6 @@ impl CommandKeys for AllKeys {
         false
     }
 
-    fn is_write(&self, _: &[u8]) -> bool {
-        false
-    }
-
     fn cleanup_by(&self, _: &[u8]) -> Option<crate::script::Cleanup> {
         None
     }

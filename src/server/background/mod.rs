@@ -8,8 +8,8 @@
 mod active_expiry;
 mod compression;
 mod key_walk;
+mod lost_keys;
 
-use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,21 +18,14 @@ use std::thread::JoinHandle;
 use self::active_expiry::ActiveExpiry;
 use self::compression::{BackgroundCompression, Passes};
 use self::key_walk::KeyWalk;
+use self::lost_keys::LostKeys;
 use super::memory::resources::ThreadCache;
 use super::snapshot::iter::yield_core;
 use super::ticks::TICK;
-use crate::base::{Millis, Rng, Slot};
-use crate::commands::Observers;
-use crate::commands::observers;
-use crate::engine::{EvictionContext, EvictionDriver, needs_background_eviction, unix_millis};
-use crate::keyspace::{LockedSlots, Scope, Shrinker, Table, Ticket};
+use crate::base::{Millis, Rng};
+use crate::engine::{EvictionContext, EvictionDriver, needs_background_eviction};
+use crate::keyspace::Shrinker;
 use crate::state::{Lane, Server};
-
-/// While lost slots are emptied, the exclusive lock is released after the deletion of this many
-/// keys has been reported.
-const KEYS_PER_LOCK: usize = 250;
-/// Detaching a slot's table costs as much as reporting this many deleted keys.
-const KEYS_PER_SLOT: usize = 4;
 
 /// The requests to the thread, and what the control loop needs to know of its work.
 #[derive(Default)]
@@ -98,7 +91,7 @@ fn run(server: &Server, requests: &Requests) {
     let mut driver = EvictionDriver::default();
     let mut rng = Rng::from_entropy();
     let mut shrinker = shrinker_of(server);
-    let mut lost = LostSlots::default();
+    let mut lost = LostKeys::default();
     let mut compression = BackgroundCompression::new(&requests.compression, lane);
     let mut walk = KeyWalk::default();
     let mut is_behind = false;
@@ -122,29 +115,21 @@ fn run(server: &Server, requests: &Requests) {
         let is_walking = walk.advance(server, lane);
         let is_compressing = compression.step(server);
         if !(has_freed || is_behind || is_full || is_walking || is_compressing) {
-            let awaits_script = !lost.slots.is_empty() || compression.is_running();
+            let awaits_script = !lost.is_empty() || compression.is_running();
             let timeout = if awaits_script { Some(TICK) } else { thread_cache.tick() };
             server.garbage.wakeup.wait(timeout);
         }
     }
 }
 
-/// The slots that went to another node and are not emptied yet.
-#[derive(Default)]
-struct LostSlots {
-    slots: VecDeque<Slot>,
-    /// Keeps new scripts from starting while the deletion waits for running scripts to end.
-    ticket: Option<Ticket>,
-}
-
 /// Frees a portion of the queued garbage, and empties lost slots. Returns whether any were queued.
-fn run_lazy_free(server: &Server, lost: &mut LostSlots) -> bool {
+fn run_lazy_free(server: &Server, lost: &mut LostKeys) -> bool {
     let work = server.garbage.collect();
     let has_work = !work.is_empty();
     server.garbage.free(work.garbage);
     count_freed(server);
-    lost.slots.extend(work.lost_slots);
-    for table in empty(server, lost) {
+    lost.add(server, work.lost_slots);
+    for table in lost.empty(server) {
         drop(table);
         yield_core();
     }
@@ -157,44 +142,10 @@ fn count_freed(server: &Server) {
     server.stats.lazyfreed_objects.fetch_add(server.garbage.take_freed(), Ordering::Relaxed);
 }
 
-/// Detaches the tables of slots that went to another node and have not come back. While a script
-/// holds a reservation, they are left for a later round, so that expiry and eviction continue.
-fn empty(server: &Server, lost: &mut LostSlots) -> Vec<Table> {
-    let mut tables = Vec::new();
-    let keyspace_lock = server.keyspace.keyspace_lock();
-    let ticket = lost.ticket.take();
-    while let Some(published) = server.cluster.as_ref().filter(|_| !lost.slots.is_empty()) {
-        yield_core();
-        // Once this lock is granted, every command that began while this node owned the slots has
-        // ended.
-        let Ok(_alone) = keyspace_lock.exclusive_unless_reserved() else {
-            let queue = keyspace_lock.reservations().queue();
-            lost.ticket = ticket.or_else(|| queue.join(Scope::WHOLE, unix_millis(), None));
-            break;
-        };
-        let followers = Observers::of(server, &server.settings.load());
-        let mut told = 0;
-        while let Some(slot) = lost.slots.pop_front() {
-            if server.garbage.take_lost_slot(published, slot) {
-                let reported = LockedSlots::in_background(&server.keyspace, 0, |all| {
-                    observers::delete_slot(server, followers, all, slot, |table, _| {
-                        tables.push(table)
-                    })
-                });
-                told += KEYS_PER_SLOT + reported;
-                server.stats.reset_slot(slot);
-            }
-            if told > KEYS_PER_LOCK {
-                break;
-            }
-        }
-    }
-    tables
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::base::Slot;
     use crate::cluster::{Action, ClusterView, Input, Machine, Settings, nodes_conf};
     use crate::state::LazyFree;
 

@@ -3,6 +3,7 @@
 use super::Bus;
 use crate::cluster::admin::AdminContext;
 use crate::cluster::autopilot::Status;
+use crate::cluster::database_moves::Command as DatabaseCommand;
 use crate::cluster::{Admin, Input};
 use crate::commands::autopilot::OUTDATED;
 use crate::engine::unix_millis;
@@ -26,6 +27,9 @@ impl Bus {
         waiting: Option<ReplyHandle>,
     ) {
         self.answer_departure();
+        if let Admin::Database(DatabaseCommand::Place(wish)) = command {
+            return self.place(wish, waiting);
+        }
         if let Admin::Meet { ip, .. } = command
             && let Err(error) = self.check_meet(ip)
         {

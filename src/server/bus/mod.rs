@@ -11,6 +11,7 @@ mod nodes_conf_writer;
 mod nodes_file;
 mod pause;
 mod perform;
+mod placement;
 mod protected_mode;
 mod protection;
 mod reserved_tail;
@@ -41,6 +42,7 @@ use super::net::listen::{self, ListenError, Service};
 use super::net::{Dialer, Source};
 use super::replication::Replicator;
 use crate::base::{Millis, Rng};
+use crate::cluster::frame::is_placement_message;
 use crate::cluster::frame::{Contents, Message};
 use crate::cluster::link::{LinkBuffers, LinkId};
 use crate::cluster::security::LinkPolicy;
@@ -104,6 +106,8 @@ pub(super) struct Bus {
     actions: Vec<Action>,
     /// The connections of the atomic slot migrations from this node.
     exports: Exports,
+    placing: placement::Placing,
+
     /// Links that were closed while actions were performed, and not yet reported to the machine.
     cut: Vec<LinkId>,
     /// Inputs for the shard member. They are delivered after the current list of actions.
@@ -165,6 +169,7 @@ impl Bus {
             sender,
             actions,
             exports: Exports::default(),
+            placing: Default::default(),
             cut: Vec::new(),
             for_member: VecDeque::new(),
             confirmation: None,
@@ -278,6 +283,9 @@ impl Bus {
                 if !self.verify_peer(link) {
                     return;
                 }
+                if is_placement_message(&frame) {
+                    self.report_databases();
+                }
                 Input::Received { link, frame }
             }
             Event::Closed { link } => {
@@ -304,7 +312,9 @@ impl Bus {
     pub(super) fn tick(&mut self) {
         let now = monotonic_millis();
         self.verify_idle_peers();
-        if now.since(self.reported).to_duration() >= REPORT_EVERY {
+        let is_report_due = now.since(self.reported).to_duration() >= REPORT_EVERY;
+        self.tick_placement(now, is_report_due);
+        if is_report_due {
             self.reported = now;
             self.report_buffers();
             self.replace_outdated_links();
@@ -335,8 +345,7 @@ impl Bus {
     /// Reports once to the state machine that loading is done, and which slots contain keys.
     pub(super) fn report_loaded(&mut self) {
         let Some(server) = self.server.as_ref().filter(|_| !self.reported_loaded) else { return };
-        let each = server.keyspace.allocated_numbers().map(|db| server.keyspace.occupied_slots(db));
-        let slots = each.reduce(|all, slots| all.union(&slots)).unwrap_or_default();
+        let slots = self.loaded_slots(server);
         self.reported_loaded = true;
         self.report_contents();
         self.report_replication(monotonic_millis());

@@ -37,6 +37,7 @@ impl Bus {
         }
         self.publish_lease();
         self.answer_committed();
+        self.answer_placements();
         // The replica must reach its primary's offset while that primary's writes are paused.
         if let Some(server) = self.server.as_ref().filter(|_| self.machine.is_in_manual_failover())
         {
@@ -168,18 +169,22 @@ impl Bus {
     }
 
     fn publish_view(&mut self, view: Arc<ClusterView>) {
-        self.view = Arc::clone(&view);
-        let Some(server) = &self.server else {
+        let before = std::mem::replace(&mut self.view, Arc::clone(&view));
+        self.note_placement(&before);
+        let Some(server) = &self.server.clone() else {
             return;
         };
         let down = view.state != State::Ok;
-        server.keyspace.hide(&view.arriving);
+        self.hide_keys(server);
         if let Some(published) = &server.cluster {
             published.store(Arc::clone(&view));
         }
         server.conditions.set(Condition::CLUSTER_DOWN, down);
         if down && server.conditions.load().contains(Condition::LEASE_EXPIRED) {
             wake_all(server); // writes that wait for the lease now get CLUSTERDOWN
+        }
+        if before.placement.held.is_some() {
+            wake_all(server);
         }
         server.pubsub.drop_shard_channels(&view);
         // Blocked clients may need a redirect now.

@@ -119,6 +119,7 @@ pub(super) fn settings(settings: &Settings, bus_port: BusPort) -> cluster::Setti
         deployment: settings.deployment(),
         single_shard: settings.cluster_single_shard,
         has_autopilot: settings.has_autopilot(),
+        may_gather: std::env::var_os("REDPOLL_GATHER_ON_DEMAND").is_some(),
         job_timeout: Millis::from_secs(u64::from(settings.repl_timeout)),
         job_pause_max: Millis(settings.cluster_slot_migration_write_pause_timeout),
         jobs_remembered: usize::try_from(settings.cluster_slot_migration_log_max_len)

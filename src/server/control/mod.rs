@@ -240,6 +240,10 @@ impl ControlLoop {
                 Some(bus) => bus.admin(&command, key_stats, waiting),
                 None => answer_to(waiting, Err(CmdError::ClusterDisabled)),
             },
+            Request::Gather(request) => match &mut self.bus {
+                Some(bus) => bus.gather(*request, waiting),
+                None => answer_to(waiting, Err(CmdError::ClusterDisabled)),
+            },
             Request::Autopilot(request) => match &mut self.bus {
                 Some(bus) => bus.serve_autopilot(*request, waiting),
                 None => answer_to(waiting, Err(CmdError::ClusterDisabled)),

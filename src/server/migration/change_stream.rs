@@ -1,7 +1,8 @@
 //! The change stream of a migration: writes to its slots, filtered from the replication log.
 
 use super::selection::Selection;
-use crate::base::{Slot, SlotSet};
+use crate::base::Places;
+use crate::base::Slot;
 use crate::commands::{Table, keys, parse_database};
 use crate::replication::journal::encode;
 use crate::resp::{Batch, Limits, Parser, RawRequest};
@@ -24,8 +25,8 @@ pub(super) enum ChangeStreamError {
 /// A parser that extracts the commands for a set of slots from the replication log.
 #[derive(Default)]
 pub(super) struct ChangeStream {
-    /// The slots whose snapshot precedes the next bytes of the log.
-    pub slots: SlotSet,
+    /// The keys whose snapshot precedes the next bytes of the log.
+    pub places: Places,
     /// The database that the log has selected before its next bytes.
     pub db: u8,
     parser: Parser,
@@ -51,7 +52,7 @@ impl ChangeStream {
             let input = self.parser.input();
             for index in 0..self.batch.len() {
                 let request = self.batch.request(input, index);
-                match classify(&self.slots, request)? {
+                match classify(&self.places, self.db, request)? {
                     Entry::Select(db) => self.db = db,
                     Entry::Change => {
                         selection.switch(self.db, out);
@@ -77,21 +78,21 @@ enum Entry {
     Other,
 }
 
-fn classify(slots: &SlotSet, request: RawRequest<'_>) -> Result<Entry, ChangeStreamError> {
+fn classify(places: &Places, db: u8, request: RawRequest<'_>) -> Result<Entry, ChangeStreamError> {
     let Some(command) = Table::get().find_named_in(request) else { return Ok(Entry::Other) };
     if command.flags.contains(Flags::SELECTS) {
         let db = request.get(1).and_then(|db| parse_database(db, usize::MAX));
         return db.map(Entry::Select).ok_or(ChangeStreamError::Protocol);
     }
     if !command.has_keys {
-        let flushes = [&b"flushall"[..], b"flushdb"];
-        let is_flush = flushes.iter().any(|name| request.arg(0).eq_ignore_ascii_case(name));
+        let is = |name: &[u8]| request.arg(0).eq_ignore_ascii_case(name);
+        let is_flush = is(b"flushall") || (is(b"flushdb") && places.databases.contains(db));
         return if is_flush { Err(ChangeStreamError::Flushed) } else { Ok(Entry::Other) };
     }
     let mut ours = false;
     let mut others = false;
     for index in keys::in_order(command, request) {
-        let is_ours = slots.contains(Slot::of(request.arg(index)));
+        let is_ours = places.contains(db, Slot::of(request.arg(index)));
         ours = ours || is_ours;
         others = others || !is_ours;
     }
@@ -115,7 +116,7 @@ mod tests {
     fn picked(db: u8, commands: &[&str]) -> Result<String, ChangeStreamError> {
         let mut selection = Selection::default();
         let mut stream = ChangeStream {
-            slots: [Slot::of(b"a")].into_iter().collect(),
+            places: crate::base::SlotSet::from(Slot::of(b"a")).into(),
             db,
             ..ChangeStream::default()
         };

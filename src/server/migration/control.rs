@@ -75,16 +75,48 @@ impl Link {
     pub(super) async fn handshake(&self) -> Result<(Reader, Writer), End> {
         let (mut read, mut write) = open(&self.context, &self.route).await?;
         self.reach(Stage::SendingEstablish).await;
-        let mut args = vec!["CLUSTER".to_owned(), "SYNCSLOTS".to_owned(), "ESTABLISH".to_owned()];
-        args.extend(["SOURCE".to_owned(), self.route.me.to_string()]);
-        args.extend(["NAME".to_owned(), self.job.to_string(), "SLOTSRANGE".to_owned()]);
-        for (first, last) in &self.route.ranges {
-            args.extend([first.to_string(), last.to_string()]);
-        }
+        let args = self.opening_request();
         write.write_all(&encode_command(&args)).await?;
         expect_ok(&mut read, repl_timeout(&self.context), End::EstablishRejected).await?;
         send_control(&mut write, "ACK").await?;
         Ok((read, write))
+    }
+
+    fn opening_request(&self) -> Vec<String> {
+        let mut args = vec!["CLUSTER".to_owned(), "SYNCSLOTS".to_owned()];
+        if let Some(version) = self.route.move_version {
+            args.extend(["MOVE".to_owned(), version.to_string(), self.route.me.to_string()]);
+            return args;
+        }
+        args.extend(["ESTABLISH".to_owned(), "SOURCE".to_owned(), self.route.me.to_string()]);
+        args.extend(["NAME".to_owned(), self.job.to_string(), "SLOTSRANGE".to_owned()]);
+        for (first, last) in &self.route.ranges {
+            args.extend([first.to_string(), last.to_string()]);
+        }
+        args
+    }
+
+    /// In a move of a database, sends the watches of gateway clients on its keys.
+    pub(super) async fn send_watches(&self, write: &mut Writer) -> io::Result<()> {
+        if self.route.move_version.is_none() {
+            return Ok(());
+        }
+        for watch in self.context.server.watches.export(&self.route.places) {
+            let client = watch.client.to_string();
+            let [existed, is_touched] =
+                [watch.existed, watch.is_touched].map(|it| if it { b"1" } else { b"0" });
+            let args: [&[u8]; _] = [
+                b"CLUSTER",
+                b"SYNCSLOTS",
+                b"WATCH",
+                client.as_bytes(),
+                existed,
+                is_touched,
+                &watch.name.key,
+            ];
+            write.write_all(&encode_command(&args)).await?;
+        }
+        Ok(())
     }
 }
 

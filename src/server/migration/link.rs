@@ -181,7 +181,7 @@ impl Link {
     async fn send_all(&self, write: &mut Writer) -> Result<Infallible, End> {
         self.reach(Stage::WaitingToSnapshot).await;
         let server = &self.context.server;
-        let batches = divide(server, &self.route.slots);
+        let batches = divide(server, &self.route);
         let mut progress = Progress {
             keys_total: batches.iter().map(|batch| batch.keys).sum(),
             bytes_total: batches.iter().map(|batch| batch.bytes).sum(),
@@ -194,7 +194,8 @@ impl Link {
                 self.wait_a_little(write).await?;
             }
             let before = progress;
-            let mut pieces = spawn_snapshot(server, batch.slots.clone())?;
+            let mut pieces =
+                spawn_snapshot(server, self.route.places.with_slots(batch.slots.clone()))?;
             loop {
                 match pieces.recv().await.ok_or(End::SnapshotFailed)? {
                     Piece::Begin(reader, db) => {
@@ -258,7 +259,7 @@ impl Link {
             }
         }
         let mut changes = self.changes.borrow_mut();
-        slots.iter().for_each(|slot| changes.slots.insert(slot));
+        changes.places = self.route.places.with_slots(changes.places.slots.union(slots));
         Ok(())
     }
 
@@ -321,6 +322,7 @@ impl Link {
         let end = self.end_of_writes().await?;
         self.send_log(write, cursor, end).await?;
         self.functions.send_changes(&self.context.server, write).await?;
+        self.send_watches(write).await?;
         send_control(write, "PAUSED").await?;
         let epoch = loop {
             match self.granted_in.get() {

@@ -7,7 +7,9 @@ use std::sync::atomic::AtomicBool;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 
 use super::end::End;
+use crate::base::Places;
 use crate::base::{Slot, SlotSet};
+use crate::cluster::migration::Route;
 use crate::keyspace::{Chunk, LockedSlots};
 use crate::replication::LogReader;
 use crate::server::process::side_thread;
@@ -36,11 +38,12 @@ pub(super) enum Piece {
     End,
 }
 
-/// Divides slots into batches.
-pub(super) fn divide(server: &Server, slots: &SlotSet) -> Vec<SlotBatch> {
+/// Divides the routing slots of an export into batches.
+pub(super) fn divide(server: &Server, route: &Route) -> Vec<SlotBatch> {
     let mut batches: Vec<SlotBatch> = Vec::new();
-    for slot in slots.iter() {
-        let (keys, bytes) = size_of(server, slot);
+    let only_database = route.move_version.and_then(|_| route.places.databases.iter().next());
+    for slot in route.places.slots.iter() {
+        let (keys, bytes) = size_of(server, only_database, slot);
         match batches.last_mut() {
             Some(last) if last.bytes + bytes <= BATCH_BYTES => {
                 last.slots.insert(slot);
@@ -53,22 +56,26 @@ pub(super) fn divide(server: &Server, slots: &SlotSet) -> Vec<SlotBatch> {
     batches
 }
 
-fn size_of(server: &Server, slot: Slot) -> (u64, u64) {
-    let (keys, bytes) = LockedSlots::in_background(&server.keyspace, 0, |it| it.slot_sizes()(slot));
+fn size_of(server: &Server, only_database: Option<u8>, slot: Slot) -> (u64, u64) {
+    let (keys, bytes) = match only_database {
+        Some(db) => LockedSlots::in_background(&server.keyspace, db, |it| it.selected_size(slot)),
+        None => LockedSlots::in_background(&server.keyspace, 0, |it| it.slot_sizes()(slot)),
+    };
     (keys as u64, bytes)
 }
 
 /// Takes a snapshot of the slots on another thread. On failure the channel closes without `End`.
-pub(super) fn spawn_snapshot(server: &Arc<Server>, slots: SlotSet) -> Result<Receiver<Piece>, End> {
+pub(super) fn spawn_snapshot(server: &Arc<Server>, places: Places) -> Result<Receiver<Piece>, End> {
     let (pieces, received) = channel(PIECES_MAX);
     let server = Arc::clone(server);
-    let started = side_thread::spawn("slot-export", move || emit_snapshot(&server, slots, &pieces));
+    let started =
+        side_thread::spawn("slot-export", move || emit_snapshot(&server, places, &pieces));
     started.map(|_| received).map_err(End::NoThread)
 }
 
-fn emit_snapshot(server: &Arc<Server>, slots: SlotSet, pieces: &Sender<Piece>) {
+fn emit_snapshot(server: &Arc<Server>, places: Places, pieces: &Sender<Piece>) {
     let wanted = SnapshotOptions {
-        slots: Some(slots),
+        places: Some(places),
         functions: false,
         ..SnapshotOptions::all(Form::Commands)
     };

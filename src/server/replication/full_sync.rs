@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 
 use super::role::change_within;
-use crate::base::{Millis, ReplId, Rng, SlotSet};
+use crate::base::{Millis, Places, ReplId, Rng, SlotSet};
 use crate::engine::monotonic_millis;
 use crate::keyspace::compression::SentDictionaries;
 use crate::persist::rdb::file::{FileWriter, Header, ReplicationPoint};
@@ -81,6 +81,7 @@ struct SyncPoint {
     position: ReplPosition,
     log: Option<StoredLog>,
     copied_slots: SlotSet,
+    placement: Option<String>,
 }
 
 impl Waiting {
@@ -223,11 +224,11 @@ impl FullSyncs {
     ) -> Option<(Dataset, SyncPoint)> {
         let server = &*self.server;
         // A filter can exclude the functions, and always excludes all keys.
-        let slots = form.filter.map(|_| SlotSet::empty());
+        let places = form.filter.map(|_| Places::default());
         let functions = form.filter.is_none_or(|filter| filter.functions);
         let form =
             if form.is_stored { iter::Form::Stored } else { iter::Form::Records(form.target) };
-        let wanted = SnapshotOptions { form, slots, functions, may_compress };
+        let wanted = SnapshotOptions { form, places, functions, may_compress };
         let waits = || !events.iter().all(Sender::is_closed);
         iter::begin_when_possible(&self.server, &wanted, Urgency::Waits, waits, |guard| {
             let name = ReplId::random(rng);
@@ -253,7 +254,9 @@ impl FullSyncs {
                 drop(one.try_send(begin));
             }
             let position = ReplPosition { id, offset, db };
-            SyncPoint { position, log, copied_slots: copied_slots(server) }
+            let chosen = server.cluster.as_ref().map(|it| Arc::clone(&it.load().placement.chosen));
+            let placement = chosen.filter(|it| it.version > 0).map(|it| it.to_json());
+            SyncPoint { position, log, copied_slots: copied_slots(server), placement }
         })
     }
 
@@ -315,10 +318,13 @@ fn copied_slots(server: &Server) -> SlotSet {
 }
 
 /// The RDB header of a full sync, with its replication position.
-fn header(server: &Server, SyncPoint { position, log, copied_slots }: SyncPoint) -> Header {
+fn header(
+    server: &Server,
+    SyncPoint { position, log, copied_slots, placement }: SyncPoint,
+) -> Header {
     let ReplPosition { id, offset, db } = position;
     let point = ReplicationPoint { db: i32::from(db), id, offset: offset as i64 };
-    Header { replication: Some(point), log, copied_slots, ..snapshot::header(server) }
+    Header { replication: Some(point), log, copied_slots, placement, ..snapshot::header(server) }
 }
 
 /// Writes the snapshot's functions, key counts and keys.

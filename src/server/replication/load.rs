@@ -157,8 +157,10 @@ pub(super) fn flush_all_but_queues(server: &Server) {
     let _alone = server.keyspace.keyspace_lock().exclusive();
     let (keyspace, settings) = (&server.keyspace, server.settings.load());
     let view = server.cluster.as_ref().map(|view| view.load());
-    let is_own = |slot| {
-        settings.cluster_single_shard || view.as_ref().is_none_or(|it| it.is_of_my_shard(slot))
+    // The keys of an open move may become this shard's.
+    let is_own = |db, slot| {
+        settings.cluster_single_shard
+            || view.as_ref().is_none_or(|it| it.has_keys_of(db, slot) || it.placement.is_moving(db))
     };
     announce(server);
     for db in keyspace.database_numbers() {
@@ -167,7 +169,7 @@ pub(super) fn flush_all_but_queues(server: &Server) {
         if kept.size.keys == 0 {
             locked.flush(db);
         } else {
-            locked.flush_except(db, |slot, entry| is_own(slot) && kept.outlasts_outage(entry));
+            locked.flush_except(db, |slot, entry| is_own(db, slot) && kept.outlasts_outage(entry));
         }
         let garbage = std::mem::take(&mut locked.garbage);
         locked.release();

@@ -188,6 +188,7 @@ pub(in crate::server) fn header(server: &Server) -> Header {
         replication: None,
         log: None,
         copied_slots: SlotSet::empty(),
+        placement: None,
         is_aof_base: false,
         version: VERSION,
         dialect: Dialect::Redis,

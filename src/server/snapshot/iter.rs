@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use crate::base::SlotSet;
+use crate::base::Places;
 use crate::config::Settings;
 use crate::config::table::MaxmemoryPolicy;
 use crate::engine::{monotonic_time, unix_millis};
@@ -47,8 +47,8 @@ pub(in crate::server) enum Form {
 #[derive(Clone, Debug)]
 pub(in crate::server) struct SnapshotOptions {
     pub form: Form,
-    /// The slots to include, or `None` for all.
-    pub slots: Option<SlotSet>,
+    /// The keys to include, or `None` for all.
+    pub places: Option<Places>,
     /// Whether to include the function libraries.
     pub functions: bool,
     /// Whether `rdbcompression` applies. Otherwise strings stay uncompressed.
@@ -57,7 +57,7 @@ pub(in crate::server) struct SnapshotOptions {
 
 impl SnapshotOptions {
     pub(in crate::server) fn all(form: Form) -> SnapshotOptions {
-        SnapshotOptions { form, slots: None, functions: true, may_compress: true }
+        SnapshotOptions { form, places: None, functions: true, may_compress: true }
     }
 }
 
@@ -108,7 +108,7 @@ pub(in crate::server) fn begin(
             Form::Stored => Box::new(records().with_dictionaries(dictionaries.clone())),
         }
     };
-    let walk = server.keyspace.begin_snapshot(guard, wanted.slots.clone(), encoder)?;
+    let walk = server.keyspace.begin_snapshot(guard, wanted.places.clone(), encoder)?;
     let progress = &server.persistence.progress;
     progress.keys_done.store(0, Ordering::Relaxed);
     let total = walk.counts().iter().map(|count| count.keys).sum();
@@ -281,7 +281,7 @@ pub(in crate::server) fn yield_core() {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::Slot;
+    use crate::base::{Slot, SlotSet};
     use crate::engine::testing::Local;
 
     fn begin_now(server: &Arc<Server>, slots: Option<SlotSet>) -> Option<Dataset> {
@@ -289,7 +289,11 @@ mod tests {
         begin(
             server,
             &guard,
-            &SnapshotOptions { slots, functions: false, ..SnapshotOptions::all(Form::Commands) },
+            &SnapshotOptions {
+                places: slots.map(Places::from),
+                functions: false,
+                ..SnapshotOptions::all(Form::Commands)
+            },
         )
     }
 

@@ -28,6 +28,7 @@ pub enum Request {
         command: Admin,
         key_stats: LocalKeyStats,
     },
+    Gather(Box<GatherRequest>),
     Autopilot(Box<AutopilotRequest>),
     Shared(Box<SharedRequest>),
     Replication(ReplicationRequest),
@@ -48,6 +49,16 @@ pub enum Request {
     /// CLIENT PAUSE; `None` ends a pause.
     Pause(Option<Pause>),
     Shutdown(Shutdown),
+}
+
+/// A request for the gathering of a database. Its reply comes when that has ended or is refused.
+#[derive(Debug)]
+pub struct GatherRequest {
+    pub wish: crate::cluster::placement::Wish,
+    /// The longest wait for the reply.
+    pub wait: Millis,
+    /// The error of a request that cannot be repeated, which then is the reply. Otherwise it is OK.
+    pub error: Option<CmdError>,
 }
 
 /// PEER STATUS, or PEER IF when `command` is set.

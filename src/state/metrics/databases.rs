@@ -14,6 +14,8 @@ pub struct DatabaseCounters {
     pub rejected_writes: Counter,
     /// The evicted keys without a TTL, while the database had a queue.
     pub evicted_beside_queue: Counter,
+    /// The keys that were evicted while the database was whole.
+    pub evicted_while_whole: Counter,
 }
 
 /// A selection of one counter.

@@ -5,6 +5,9 @@ use std::collections::BTreeMap;
 use super::reply::lossy;
 use super::{Address, Failure, Link, Login, ToolError, Topology, discovery, ranges};
 use crate::base::{NodeId, SlotSet};
+use crate::cluster::placement::{
+    Cause, Declaration, Failure as MoveFailure, Name, Placement, Record,
+};
 use crate::cluster::survival::ShardQuorum;
 use crate::config::deployment::{Deployment, Kind};
 use crate::resp::Value;
@@ -42,12 +45,13 @@ impl Info {
         info.with_database_limits(link)
     }
 
-    /// Adds the section `dbstats` if the node may have limits for its databases.
+    /// Adds the section `dbstats` if the node may have limits for its databases, or whole ones.
     ///
     /// # Errors
     /// If the node does not answer.
     pub fn with_database_limits(mut self, link: &mut Link) -> Result<Info, ToolError> {
-        if self.number("maxmemory") > 0 && !self.text("node_maxmemory_policy").is_empty() {
+        let is_needed = self.number("maxmemory") > 0 || self.number("placement_version") > 0;
+        if is_needed && !self.text("node_maxmemory_policy").is_empty() {
             self.0.extend(Info::section(link, "dbstats")?.0);
         }
         Ok(self)
@@ -160,6 +164,36 @@ impl Info {
     pub fn failed_replicated_commands(&self) -> u64 {
         let refused = self.count("cmdstat_cluster|setslot", "failed_calls");
         self.number("unexpected_error_replies").saturating_sub(refused)
+    }
+
+    /// The node's placement, without its open move. It is empty for other servers and releases.
+    pub fn placement(&self) -> Placement {
+        let record = |(field, number): (&str, &str)| {
+            let text = |name| property(self.text(field), name).unwrap_or_default();
+            let name = |field| Name::of(text(field).as_bytes());
+            let record = Record {
+                is_whole: text("placement") == "whole",
+                declaration: match text("declared") {
+                    "operator" => Some(Declaration::Operator),
+                    "too-large" => Some(Declaration::TooLarge),
+                    _ => None,
+                },
+                cause: Cause { user: name("user"), command: name("command") },
+                moves: text("moves").parse().ok()?,
+                failure: MoveFailure::NAMES
+                    .iter()
+                    .find(|it| it.1 == text("failure"))
+                    .map(|it| it.0),
+                failures: 0,
+            };
+            Some((number.parse().ok()?, record))
+        };
+        let databases = self.names("placement_db").filter_map(record).collect();
+        Placement { version: self.number("placement_version"), databases, open: None }
+    }
+
+    pub fn is_moving(&self, database: u8) -> bool {
+        self.count(&format!("placement_db{database}"), "moving") == 1
     }
 
     pub fn has_autopilot(&self) -> bool {

@@ -17,6 +17,7 @@ use crate::resp::Value;
 use crate::resp::client::{ReplyDecoder, encode_command};
 use crate::server::net::Socket;
 use crate::server::net::tls::Client;
+use crate::state::own_port_use::TOOL_NAME;
 
 /// How long a busy node may take to reply before it counts as unreachable.
 pub const REPLY_LIMIT: Duration = Duration::from_secs(60);
@@ -298,6 +299,15 @@ impl Link {
     /// If the connection breaks.
     pub fn use_internal_addresses(&mut self) -> Result<(), ToolError> {
         self.call(&INTERNAL_ADDRESSES).map(drop)
+    }
+
+    /// Tells a redpoll node that no application uses keys on this link. That would keep their
+    /// database from being gathered.
+    ///
+    /// # Errors
+    /// If the connection breaks.
+    pub fn name_as_tool(&mut self) -> Result<(), ToolError> {
+        self.call(&["HELLO", "2", "SETNAME", TOOL_NAME]).map(drop)
     }
 
     /// [`Link::use_internal_addresses`] and [`Link::call`], in one round trip.

@@ -15,6 +15,8 @@ pub struct Links {
     database: u32,
     /// Whether each new link calls [`Link::use_internal_addresses`].
     has_internal_addresses: bool,
+    /// Whether each new link calls [`Link::name_as_tool`].
+    is_named: bool,
     open: BTreeMap<Address, Link>,
     /// The results of [`Links::migrate_port`], by source and target.
     migrate_ports: BTreeMap<(Address, Address), u16>,
@@ -28,6 +30,12 @@ impl Links {
     /// Makes the nodes redirect to the addresses that they use among themselves.
     pub(super) fn with_internal_addresses(self) -> Links {
         Links { has_internal_addresses: true, ..self }
+    }
+
+    /// Calls [`Link::name_as_tool`] on all later connections.
+    pub fn name_as_tool(&mut self) {
+        self.is_named = true;
+        self.forget();
     }
 
     pub fn login(&self) -> &Login {
@@ -62,6 +70,9 @@ impl Links {
         let mut link = Link::open(address, &self.login, self.limit)?;
         if self.has_internal_addresses {
             link.use_internal_addresses()?;
+        }
+        if self.is_named {
+            link.name_as_tool()?;
         }
         link.select(self.database)?;
         Ok((link, false))

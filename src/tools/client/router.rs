@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use super::{Address, Info, Link, Links, Poll, REPLY_LIMIT, ToolError, Topology};
 use super::{discovery, ranges, wait_for};
+use crate::base::DatabaseSet;
 use crate::base::error::with_causes;
 use crate::base::{Slot, SlotSet};
 use crate::resp::Value;
@@ -71,7 +72,7 @@ pub type Reply = Result<Value, ToolError>;
 /// The replication state of a node after it has answered some requests.
 pub struct Checkpoint {
     pub node: Address,
-    /// The slot of one of the requests.
+    /// The routing slot of one of the requests.
     pub slot: Slot,
     /// The reply to `INFO replication`. It is empty if the node did not send one.
     pub info: Info,
@@ -114,6 +115,8 @@ pub struct Router {
     /// Never empty. The other fields name nodes by their index here.
     addresses: Vec<Address>,
     owners: Vec<usize>,
+    /// The databases whose requests go to the owner of [`Slot::HOME`]. ASK covers any others.
+    whole: DatabaseSet,
     /// The node that was last asked for the topology.
     topology_source: usize,
     /// The requests per attempt of [`Router::try_run`]. It shrinks when a node closes the
@@ -132,6 +135,7 @@ impl Router {
             links,
             addresses: vec![entry.clone()],
             owners: vec![0; Slot::COUNT],
+            whole: DatabaseSet::EMPTY,
             topology_source: 0,
             window: WINDOW_MAX,
             disruptions: 0,
@@ -151,6 +155,7 @@ impl Router {
             )));
         };
         let mut router = Router::new(links.with_internal_addresses(), &entry.me.address);
+        router.links.name_as_tool();
         topology.all_members().for_each(|member| router.assign(&member.slots, &member.address));
         Ok(router)
     }
@@ -167,6 +172,15 @@ impl Router {
     pub fn assign(&mut self, slots: &SlotSet, address: &Address) {
         let node = self.node_at(address);
         slots.iter().for_each(|slot| self.owners[slot.index()] = node);
+    }
+
+    pub fn set_whole(&mut self, whole: DatabaseSet) {
+        self.whole = whole;
+    }
+
+    /// The slot whose owner has the keys of `slot` in a database.
+    pub fn routing_slot(&self, database: u32, slot: Slot) -> Slot {
+        u8::try_from(database).map_or(slot, |database| self.whole.routing_slot(database, slot))
     }
 
     /// The addresses of the nodes that own slots.
@@ -325,9 +339,13 @@ impl Router {
         request: impl Fn(usize) -> R,
     ) -> Vec<(ToolError, bool)> {
         let mut pipelines: BTreeMap<usize, (Vec<u8>, Vec<_>)> = BTreeMap::new();
-        for pending in std::mem::take(&mut batch.pending) {
+        for mut pending in std::mem::take(&mut batch.pending) {
             let request = request(pending.index);
             let Request { shape, parts } = request.borrow();
+            let routing_slot = self.routing_slot(self.database(), shape.slot);
+            if routing_slot != shape.slot && pending.redirects == 0 {
+                pending.asked = Some(self.owners[routing_slot.index()]);
+            }
             let node = pending.asked.unwrap_or(self.owners[shape.slot.index()]);
             let (bytes, requests) = pipelines.entry(node).or_default();
             for part in parts {
@@ -358,7 +376,7 @@ impl Router {
                         batch.replies[pending.index] =
                             self.handle(node, shape, reply, pending, batch);
                         if batch.replies[pending.index].is_some() {
-                            answered_slot = Some(shape.slot);
+                            answered_slot = Some(self.routing_slot(self.database(), shape.slot));
                         }
                         continue;
                     }

@@ -2,6 +2,7 @@
 
 use serde::Serialize;
 
+use super::health::placement;
 use super::health::{self, Finding, drift, sharding, stranded};
 use super::incompatible::{self, Report};
 use super::status::{self, Statuses};
@@ -201,6 +202,9 @@ pub(super) fn check(session: &Session, options: &Options) -> Result<(), ToolErro
     let nodes =
         topology.nodes.iter().filter_map(|node| Some((&node.me, statuses.get(&node.me.id)?)));
     notes.extend(drift::mixed_products(&nodes.collect::<Vec<_>>()));
+    notes.extend(placement::notes(
+        statuses.values().filter_map(|it| it.info()).map(|it| (it, !it.is_replica())),
+    ));
     for note in notes {
         session.show.say(format!("[NOTE] {note}"));
     }

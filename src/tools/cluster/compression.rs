@@ -147,6 +147,7 @@ struct Estimate {
 /// If the node does not answer, refuses a command, or has no keys.
 pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError> {
     let mut link = session.link(&session.entry(options.node.as_ref()))?;
+    link.name_as_tool()?;
     let keys = sample(&mut link, options.keys)?;
     if keys.is_empty() {
         let hint = "on a cluster's replica, the user needs READONLY";

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::show;
+use crate::cluster::placement::{Cause, Placement};
 use crate::tools::client::{Info, property};
 
 /// One database of a node or a cluster. The counters are those since the nodes started.
@@ -31,6 +32,15 @@ pub struct DatabaseStats {
     /// The keys without a TTL that it has lost while it had a queue.
     #[serde(default)]
     pub evicted_beside_queue: u64,
+    /// The keys that it has lost while it was whole.
+    #[serde(default)]
+    pub evicted_while_whole: u64,
+    /// Whether it is whole on the home shard.
+    #[serde(default)]
+    pub whole: bool,
+    /// The user and the command that have placed it, if any have.
+    #[serde(default)]
+    pub placed_by: Option<String>,
     /// Its eviction policy.
     pub policy: String,
 }
@@ -45,7 +55,11 @@ impl DatabaseStats {
 /// Sums the figures of nodes, each given with whether its keys count. A replica's are copies.
 pub(super) fn sum<'a>(nodes: impl IntoIterator<Item = (&'a Info, bool)>) -> Vec<DatabaseStats> {
     let mut databases: BTreeMap<u8, DatabaseStats> = BTreeMap::new();
+    let mut placement = Placement::default();
     for (info, has_own_keys) in nodes {
+        if info.number("placement_version") > placement.version {
+            placement = info.placement();
+        }
         for (field, number) in info.names("dbstat_db") {
             let Ok(database) = number.parse() else { continue };
             let stats = databases.entry(database).or_default();
@@ -56,6 +70,7 @@ pub(super) fn sum<'a>(nodes: impl IntoIterator<Item = (&'a Info, bool)>) -> Vec<
             add(&mut stats.evicted, "evicted_keys");
             add(&mut stats.refused, "rejected_writes");
             add(&mut stats.evicted_beside_queue, "evicted_beside_queue");
+            add(&mut stats.evicted_while_whole, "evicted_while_whole");
             if !has_own_keys {
                 continue;
             }
@@ -73,6 +88,18 @@ pub(super) fn sum<'a>(nodes: impl IntoIterator<Item = (&'a Info, bool)>) -> Vec<
             let policy = property(info.text(field), "policy").unwrap_or_default();
             stats.policy = show::escaped(policy.as_bytes());
         }
+    }
+    for (database, record) in placement.databases {
+        let stats = databases.entry(database).or_default();
+        let Cause { user, command } = &record.cause;
+        let cause = format!(
+            "{} of user {}",
+            command.as_str().to_uppercase().replace('|', " "),
+            user.as_str()
+        );
+        stats.database = database;
+        stats.whole = record.is_whole;
+        stats.placed_by = (record.is_whole || record.declaration.is_some()).then_some(cause);
     }
     databases.into_values().collect()
 }

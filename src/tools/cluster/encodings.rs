@@ -112,6 +112,7 @@ impl Receiver {
 
 /// Fails if `source` has a value with an ambiguous element in `slots`.
 fn refuse_ambiguous(source: &mut Link, slots: &[Slot], harm: &str) -> Result<(), ToolError> {
+    source.name_as_tool()?;
     let Some(key) = find_ambiguous(source, slots)? else { return Ok(()) };
     Err(ToolError::Failed(format!(
         "the key \"{}\" in slot {} of {} has an element of 16,378, 2,097,146 or 268,435,450 bytes, \

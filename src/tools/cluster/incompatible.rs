@@ -1,11 +1,12 @@
 //! The cluster's report of incompatible requests: the replies to CLUSTER INCOMPATIBLE, merged.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::status::Probed;
 use crate::resp::Value;
-use crate::tools::client::reply::{field, number};
+use crate::tools::client::reply::{field, number, unsigned};
 use crate::tools::client::{Failure, FailureKind, Info, Link, Login, Node, Topology, discovery};
 
 /// Kinds of requests that have not occurred for this long are left out.
@@ -20,6 +21,8 @@ pub(super) struct Report {
     pub observed: Option<Duration>,
     /// The nodes that have not reported, each with the reason. Their requests are unknown.
     pub unobserved: Vec<(String, Failure)>,
+    /// The databases with requests that only a whole database serves, however old those are.
+    pub need_whole: BTreeSet<u64>,
 }
 
 /// The requests of one kind.
@@ -46,6 +49,8 @@ pub(super) struct RequestKind {
     /// The command within a transaction or script, or empty.
     pub call: Vec<u8>,
     pub reason: Vec<u8>,
+    /// Whether a whole database would serve the requests.
+    pub is_served_whole: bool,
 }
 
 /// Whether the node with this INFO has anything to report.
@@ -74,10 +79,13 @@ impl Report {
     pub(super) fn add(&mut self, node: String, reply: Probed<&Value>) {
         let malformed =
             || FailureKind::NoReply.because("its reply to CLUSTER INCOMPATIBLE is malformed");
-        let (observed, requests) = match reply.and_then(|it| parse(it).ok_or_else(malformed)) {
+        let parsed = reply.and_then(|it| Ok((it, parse(it).ok_or_else(malformed)?)));
+        let (reply, (observed, requests)) = match parsed {
             Ok(parsed) => parsed,
             Err(why) => return self.unobserved.push((node, why)),
         };
+        let databases = field(reply, "need-whole").and_then(Value::items).unwrap_or_default();
+        self.need_whole.extend(databases.iter().filter_map(unsigned));
         self.observed = Some(self.observed.map_or(observed, |it| it.min(observed)));
         requests.into_iter().filter(|it| it.age < AGE_MAX).for_each(|it| self.merge(it));
         self.requests.sort_by_key(|it| Reverse(it.count));
@@ -114,6 +122,7 @@ fn parse_requests(entry: &Value) -> Option<Requests> {
             script: text("script")?,
             call: text("call")?,
             reason: text("reason")?,
+            is_served_whole: number(entry, "served-whole") == Some(1),
         },
         count: number(entry, "count")?,
         age: Duration::from_secs(number(entry, "seconds-ago")?),

@@ -33,6 +33,7 @@ mod new_node;
 mod operation;
 mod outlook;
 pub mod overview;
+mod place;
 mod plan;
 mod promotion;
 mod rebalance;
@@ -125,6 +126,13 @@ enum Action {
     /// With --json, the result has the shapes `from` and `to`, `changed`, the `costs` that the
     /// question lists, the `surplus` nodes, and the `risks` of the new layout or null.
     Resize(resize::Options),
+    /// Keep a database whole on one shard, or spread it over all.
+    ///
+    /// A whole database serves scripts and transactions as one server does. `auto` removes the
+    /// declaration, and moves nothing. The database stays in use while it moves.
+    ///
+    /// With --json, the result has `database`, `placement`, `declared` and `moved`.
+    Place(place::Options),
     /// Move slots to a node.
     Reshard(reshard::Options),
     /// Give each node its share of slots, keys, bytes or load.
@@ -227,6 +235,7 @@ fn dispatch(session: Session, action: Action) -> Result<(), ToolError> {
         Action::Check(options) => check::check(&session, &options),
         Action::Fix(options) => fix::run(&session, &options),
         Action::Resize(options) => resize::run(&session, &options),
+        Action::Place(options) => place::run(&session, &options),
         Action::Reshard(options) => reshard::reshard(&session, &options),
         Action::Rebalance(options) => rebalance::run(&session, &options),
         Action::AddNode(options) => join::run(&session, &options),

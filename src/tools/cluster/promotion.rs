@@ -42,11 +42,13 @@ pub(super) fn has_keys_of_another_shard(
         return false;
     }
     let commands = vec![split_args("RANDOMKEY"); SAMPLES];
-    let is_foreign =
-        |key: &Value| key.text().is_some_and(|key| !primary.slots.contains(Slot::of(key)));
     let largest = info.databases().into_iter().max_by_key(|(_, keys)| *keys);
+    let largest = largest.and_then(|(database, _)| u8::try_from(database).ok()).unwrap_or(0);
+    let whole = info.placement().whole();
+    let is_own = |key: &[u8]| primary.slots.contains(whole.routing_slot(largest, Slot::of(key)));
+    let is_foreign = |key: &Value| key.text().is_some_and(|key| !is_own(key));
     let keys = session.link(&node.address).and_then(|mut link| {
-        link.select(largest.map_or(0, |(database, _)| database))?;
+        link.select(largest.into())?;
         link.ask_all(&commands)
     });
     keys.is_ok_and(|keys| keys.iter().all(is_foreign))

@@ -9,7 +9,7 @@ use super::balance::{self, Move, Precision, Share};
 use super::mover::MoveOptions;
 use super::plan::{self, Request};
 use super::reshard::{Outcome, healthy_topology, propose, unfinished_moves};
-use super::sizes::{Measure, measure};
+use super::sizes::{Measure, measure, spare_home};
 use super::{Session, show};
 use crate::base::{NodeId, Slot, SlotSet};
 use crate::tools::client::{Address, ToolError, Topology};
@@ -218,6 +218,10 @@ fn new_moves(
     let threshold = options.threshold();
     let shares = options.shares(topology)?;
     let mut slots = measure(session, topology, by)?;
+    let home = slots.first().map(|owned| owned.owner);
+    if by == Measure::Slots && shares.iter().any(|it| Some(it.node) == home && it.weight > 0.0) {
+        spare_home(session, topology, &mut slots);
+    }
     // Treat a slot that is already moving as owned by its target.
     let targets: BTreeMap<Slot, NodeId> = started.iter().map(|one| (one.slot, one.to)).collect();
     for owned in &mut slots {

@@ -7,7 +7,7 @@ use serde::Serialize;
 use super::balance::{self, Move, Owned, Reason};
 use super::health;
 use super::mover::{MoveOptions, carry_out, check_moves, travelling};
-use super::sizes::{Measure, measure};
+use super::sizes::{Measure, measure, spare_home};
 use super::{Session, fix, plan, show};
 use crate::base::{NodeId, SlotSet};
 use crate::tools::client::discovery::settled;
@@ -87,7 +87,10 @@ pub(super) fn reshard(session: &Session, options: &Options) -> Result<(), ToolEr
     }
     let slots = measure(session, &topology, Measure::Slots)?;
     let mut moves = unfinished_moves(session, &topology)?;
-    let rest = without(&slots, &moves);
+    let mut rest = without(&slots, &moves);
+    if options.range.is_none() {
+        spare_home(session, &topology, &mut rest);
+    }
     let sources = sources(&topology, &options.from)?;
     let asked: Vec<Move> = match &options.range {
         Some(range) => {

@@ -99,3 +99,10 @@ fn ask(link: &mut Link, measure: Measure) -> Result<Vec<(Slot, u64)>, ToolError>
     }
     Ok(sizes)
 }
+
+/// Leaves slot 0 out of a plan by slot counts if it has whole databases, which would move with it.
+pub(super) fn spare_home(session: &Session, topology: &Topology, slots: &mut Vec<Owned>) {
+    if super::place::newest(session, topology).placement().is_in_use() {
+        slots.retain(|owned| owned.slot != Slot::HOME);
+    }
+}

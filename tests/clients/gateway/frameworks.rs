@@ -3,6 +3,7 @@
 //! Each script asserts its results, and prints `passed`. The scripts of one test share a cluster,
 //! and a cache's script leaves that cluster empty.
 
+use crate::autopilot::fleet::Fleet;
 use std::path::Path;
 
 use support::shards::{field, wait_until_guaranteed};
@@ -39,6 +40,28 @@ fn job_queues_with_a_hash_tag_run_on_three_shards() {
     run_script(&tools, node, "node tagged_bullmq.js jobs");
     run_script(&tools, node, "python tagged_dramatiq.py");
     run_script(&tools, node, "python tagged_celery.py");
+}
+
+#[test]
+#[ignore = "needs client libraries"]
+fn job_queues_without_a_hash_tag_gather_their_database() {
+    let Some(tools) = client_libraries() else { return };
+    let _plain_text = tls::disable();
+    for line in
+        ["node tagged_bullmq.js jobs", "python tagged_dramatiq.py", "python tagged_celery.py"]
+    {
+        let fleet =
+            Fleet::formed(3, 0, "--profile cache --maxmemory 100mb --cluster-node-timeout 15000");
+        let node = &fleet.nodes[1];
+        let untagged = |line| {
+            let mut args = command(&tools, gateway::port(node), line);
+            args.splice(0..0, ["env", "WITHOUT_TAGS=1"].map(String::from));
+            args
+        };
+        let _worker = line.contains("celery").then(|| process(&untagged(CELERY_WORKER)));
+        assert_passes(&untagged(line));
+        assert_eq!(support::shards::info_number(node, "placement_whole_databases"), 1, "{line}");
+    }
 }
 
 #[test]
@@ -91,8 +114,12 @@ fn rules_for_frameworks() -> String {
 
 #[track_caller]
 fn run_script(tools: &Path, node: &TestServer, line: &str) {
-    let args = command(tools, gateway::port(node), line);
+    assert_passes(&command(tools, gateway::port(node), line));
+}
+
+#[track_caller]
+fn assert_passes(args: &[String]) {
     let args: Vec<&str> = args.iter().map(String::as_str).collect();
     let (is_done, output) = run_to_end(args[0], &args[1..]);
-    assert!(is_done && output.lines().any(|it| it == "passed"), "{line}: {output}");
+    assert!(is_done && output.lines().any(|it| it == "passed"), "{args:?}: {output}");
 }

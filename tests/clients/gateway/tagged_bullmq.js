@@ -7,7 +7,8 @@ const { FlowProducer, Queue, QueueEvents, Worker } = require("bullmq");
 
 const url = new URL(process.env.REDIS_URL);
 // The tag's slot is in the last of three shards.
-const options = { connection: { host: url.hostname, port: Number(url.port) }, prefix: "{a}" };
+const prefix = process.env.WITHOUT_TAGS ? "bull" : "{a}";
+const options = { connection: { host: url.hostname, port: Number(url.port) }, prefix };
 
 async function jobs() {
   const queue = new Queue("squares", options);

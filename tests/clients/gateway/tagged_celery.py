@@ -1,11 +1,14 @@
 """A Celery application with a hash tag. As a program, it submits tasks and checks their results."""
 
+import os
+
 from celery import Celery, chord
 from producer import URL
 
 app = Celery("tagged_celery", broker=URL, backend=URL)
-app.conf.broker_transport_options = {"global_keyprefix": "{celery}"}
-app.conf.result_backend_transport_options = {"global_keyprefix": "{celery}"}
+if "WITHOUT_TAGS" not in os.environ:
+    app.conf.broker_transport_options = {"global_keyprefix": "{celery}"}
+    app.conf.result_backend_transport_options = {"global_keyprefix": "{celery}"}
 
 
 @app.task

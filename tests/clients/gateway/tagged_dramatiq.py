@@ -1,12 +1,13 @@
 """Dramatiq with a hash tag: a producer and a worker. See frameworks.rs."""
 
+import os
 import queue
 
 import dramatiq
 from dramatiq.brokers.redis import RedisBroker
 from producer import URL
 
-NAMESPACE = "{dramatiq}"
+NAMESPACE = "dramatiq" if "WITHOUT_TAGS" in os.environ else "{dramatiq}"
 broker = RedisBroker(url=URL, namespace=NAMESPACE)
 dramatiq.set_broker(broker)
 finished = queue.Queue()

@@ -260,6 +260,7 @@ mod tests {
     fn frame(sender: u64, current: u64, config: u64, slot: u16, body: Body) -> Frame {
         let header = Header {
             port: 1,
+            placement_version: 0,
             other_port: 0,
             bus_port: 2,
             current_epoch: Epoch(current),

@@ -80,13 +80,34 @@ impl Disk {
         self.written.clone()
     }
 
+    pub fn text(&self) -> &str {
+        self.written.as_deref().unwrap_or_default()
+    }
+
+    /// Drops the variables that release 0.7.0 does not know. Returns false if it refuses the file.
+    pub fn forget_placement(&mut self) -> bool {
+        let is_refused = self
+            .text()
+            .lines()
+            .any(|line| line.starts_with("vars ") && line.split(' ').count() == 2);
+        if let Some((known, _)) =
+            self.text().split_once(" redpoll-placement ").filter(|_| !is_refused)
+        {
+            self.write(format!("{known}\n"), true);
+        }
+        !is_refused
+    }
+
     pub fn claims(&self) -> &SavedClaims {
         &self.claims
     }
 
     /// The synced values of the current epoch and the last vote epoch.
     pub fn durable_epochs(&self) -> (u64, u64) {
-        let vars = self.durable.as_deref().and_then(|text| text.lines().last());
+        let vars = self
+            .durable
+            .as_deref()
+            .and_then(|text| text.lines().rfind(|it| it.starts_with("vars currentEpoch")));
         let fields: Vec<&str> = vars.unwrap_or_default().split(' ').collect();
         match fields[..] {
             ["vars", "currentEpoch", current, "lastVoteEpoch", vote, ..] => {

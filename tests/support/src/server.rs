@@ -400,6 +400,7 @@ impl TestServer {
     fn launch(&mut self) -> Result<(), Failure> {
         let mut args = self.wrapper.iter().chain(&self.command);
         let mut command = Command::new(args.next().expect("a program"));
+        command.env("REDPOLL_GATHER_ON_DEMAND", "yes");
         let log = File::options().create(true).append(true).open(self.log_path());
         let log = log.expect("a log file");
         command.args(args);

@@ -218,6 +218,7 @@ impl Fixture {
         };
         Header {
             port: 6379,
+            placement_version: 0,
             other_port: 0,
             bus_port: 16379,
             current_epoch: self.machine.current_epoch(),

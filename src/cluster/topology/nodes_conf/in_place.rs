@@ -13,6 +13,7 @@
 //! number applies. A line torn by a crash fails its checksum and is ignored. The writer never
 //! overwrites the latest durable update.
 
+use super::{PLACEMENT, WHOLE_DATABASES};
 use std::fmt::Write as _;
 
 use crc_fast::{CrcAlgorithm, checksum};
@@ -111,12 +112,14 @@ impl BaseFile {
 /// Appends the difference between two versions of a line. `None` if an update cannot express it.
 fn push_change(changes: &mut String, before: &str, now: &str) -> Option<()> {
     match (before.strip_prefix("vars "), now.strip_prefix("vars ")) {
+        (Some(WHOLE_DATABASES), Some(WHOLE_DATABASES)) => return Some(()),
         (Some(before), Some(now)) => {
             // An update can replace these variables, but cannot remove them.
             let is_kept = |name: &&str| now.contains(name) || !before.contains(name);
-            let is_expressible = [HARD_STATE, ARRIVALS, GRANTS, BUS_PORT, LINEAGE, NODE_MAJORITIES]
-                .iter()
-                .all(is_kept);
+            let is_expressible =
+                [HARD_STATE, ARRIVALS, GRANTS, BUS_PORT, LINEAGE, NODE_MAJORITIES, PLACEMENT]
+                    .iter()
+                    .all(is_kept);
             return is_expressible.then(|| changes.extend([" ", now]));
         }
         (None, None) => {}

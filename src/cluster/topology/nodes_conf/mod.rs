@@ -28,6 +28,7 @@ use super::node::{Address, Node};
 use super::node_table::NodeTable;
 use crate::base::{ConfigEpoch, Epoch, Millis, NodeId, Slot, SlotSet};
 use crate::cluster::frame::NodeFlags;
+use crate::cluster::placement::{Placement, Vote};
 use crate::cluster::succession::Lineage;
 use crate::shard::{HardState, format_optional};
 
@@ -47,6 +48,9 @@ pub struct Saved {
     /// The bus port to keep, see `Settings::keeps_bus_port`.
     pub bus_port: Option<u16>,
     pub lineage: Lineage,
+    pub placement: Placement,
+    /// This node's vote on the next placement.
+    pub placement_vote: Vote,
 }
 
 /// Renders the file. As in Redis 7.2, a node's address has its plain port, and `tls-port=` its TLS
@@ -118,6 +122,28 @@ pub fn add_node_majorities(text: &mut String, table: &NodeTable) {
 
 /// Files keep the name under which `Release::V0_7` reads it.
 const NODE_MAJORITIES: &str = "redpoll-fences";
+
+/// Appends the placement and this node's vote on the next one. It must be the last call.
+pub fn add_placement(text: &mut String, placement: &Placement, vote: &Vote) {
+    if placement.version > 0 || *vote != Vote::default() {
+        add_variable(text, PLACEMENT, placement.to_json());
+        add_variable(
+            text,
+            PLACEMENT_VOTE,
+            serde_json::to_string(vote).expect("its keys are numbers"),
+        );
+    }
+    if placement.is_in_use() {
+        let _ = writeln!(text, "vars {WHOLE_DATABASES}");
+    }
+}
+
+const PLACEMENT: &str = "redpoll-placement";
+const PLACEMENT_VOTE: &str = "redpoll-placement-vote";
+/// A name without a value. `Release::V0_7` refuses the file for it, as that release would serve a
+/// whole database as a spread one.
+const WHOLE_DATABASES: &str =
+    "a-database-is-whole:run-redpoll-cluster-place-spread-before-a-rollback";
 
 /// Appends a pair to the `vars` line, which ends `text`.
 fn add_variable(text: &mut String, name: &str, value: impl fmt::Display) {

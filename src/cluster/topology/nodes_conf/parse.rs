@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 
 use super::in_place::{self, InPlaceUpdate};
 use super::{ARRIVALS, BUS_PORT, GRANTS, HARD_STATE, LINEAGE, NODE_MAJORITIES, Saved};
+use super::{PLACEMENT, PLACEMENT_VOTE, WHOLE_DATABASES};
 use crate::base::{ConfigEpoch, Epoch, Millis, NodeId, ReplId, Slot, SlotSet};
 use crate::cluster::frame::{NodeFlags, is_ip_text};
+use crate::cluster::placement::{Placement, Vote};
 use crate::cluster::succession::Lineage;
 use crate::cluster::topology::import_state::{self, ImportStates};
 use crate::cluster::topology::node::{Address, Node};
@@ -78,6 +80,7 @@ pub fn parse(text: &str, now: Millis, tls_bus: bool) -> Result<Option<Saved>, Co
                 let update = InPlaceUpdate::read(number, update);
                 latest = latest.into_iter().chain(update).max_by_key(|it| it.number);
             }
+            ["vars", WHOLE_DATABASES] => {}
             ["vars", pairs @ ..] => {
                 vars.read(pairs).map_err(fail)?;
             }
@@ -104,8 +107,27 @@ pub fn parse(text: &str, now: Millis, tls_bus: bool) -> Result<Option<Saved>, Co
     let mut table = build(lines, now, count)?;
     table.open.arriving = vars.arriving;
     let current_epoch = Epoch(table.max_epoch(vars.current_epoch));
-    let Vars { last_vote_epoch, hard_state, grants, bus_port, lineage, .. } = vars;
-    Ok(Some(Saved { table, current_epoch, last_vote_epoch, hard_state, grants, bus_port, lineage }))
+    let Vars {
+        last_vote_epoch,
+        hard_state,
+        grants,
+        bus_port,
+        lineage,
+        placement,
+        placement_vote,
+        ..
+    } = vars;
+    Ok(Some(Saved {
+        table,
+        current_epoch,
+        last_vote_epoch,
+        hard_state,
+        grants,
+        bus_port,
+        lineage,
+        placement,
+        placement_vote,
+    }))
 }
 
 /// Applies the config epochs and slots of an in-place update to the node lines.
@@ -161,6 +183,8 @@ struct Vars {
     bus_port: Option<u16>,
     lineage: Lineage,
     node_majorities: BTreeMap<NodeId, bool>,
+    placement: Placement,
+    placement_vote: Vote,
 }
 
 impl Vars {
@@ -187,6 +211,13 @@ impl Vars {
                     self.lineage = Lineage::of(replids);
                 }
                 NODE_MAJORITIES => self.node_majorities = list(value, node_majority)?,
+                PLACEMENT => {
+                    self.placement = serde_json::from_str(value).map_err(|_| ConfProblem::Vars)?
+                }
+                PLACEMENT_VOTE => {
+                    self.placement_vote =
+                        serde_json::from_str(value).map_err(|_| ConfProblem::Vars)?
+                }
                 _ => {} // written by a later version
             }
         }

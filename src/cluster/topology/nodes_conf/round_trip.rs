@@ -105,6 +105,8 @@ fn state(rng: &mut Rng, mut table: NodeTable) -> Saved {
     Saved {
         table,
         current_epoch,
+        placement: Default::default(),
+        placement_vote: Default::default(),
         last_vote_epoch: Epoch(counter(rng)),
         hard_state: saved,
         grants,

@@ -15,13 +15,14 @@ use crate::state::metrics::databases::DatabaseCounter;
 use crate::state::metrics::shard::{Rows, padded};
 
 /// The counters of a database. A primary hands them over by their position.
-pub(super) const COUNTERS: [(&str, DatabaseCounter); 6] = [
+pub(super) const COUNTERS: [(&str, DatabaseCounter); 7] = [
     ("hits", |it| &it.hits),
     ("misses", |it| &it.misses),
     ("evicted_keys", |it| &it.evicted_keys),
     ("expired_keys", |it| &it.expired_keys),
     ("rejected_writes", |it| &it.rejected_writes),
     ("evicted_beside_queue", |it| &it.evicted_beside_queue),
+    ("evicted_while_whole", |it| &it.evicted_while_whole),
 ];
 
 pub(super) const FIELDS: &[Field] = &[each(
@@ -33,7 +34,8 @@ pub(super) const FIELDS: &[Field] = &[each(
      `spared` is 1 while it loses no key to other databases, and `policy` is its eviction policy. \
      `kept_bytes` is the part of its memory that holds [kept keys](memory.md#kept-keys), \
      `kept_limit` the size at which those get OOM, and `kept_used_perc` their ratio. \
-     `evicted_beside_queue` counts the keys without a TTL that it has lost while it had a queue.",
+     `evicted_beside_queue` counts the keys without a TTL that it has lost while it had a queue, \
+     and `evicted_while_whole` all that it has lost while it was whole.",
     write,
 )
 .cumulative()

@@ -18,6 +18,7 @@ pub mod metrics;
 pub mod nodes;
 pub mod page;
 mod persistence;
+mod placement;
 mod reading;
 mod refusals;
 mod replication;
@@ -73,6 +74,7 @@ const SECTIONS: &[Section] = &[
     section("Cluster", Scope::Home, groups::CLUSTER),
     on_request("Gateway", Scope::Home, gateway::FIELDS),
     on_request("Autopilot", Scope::AllPrimaries, autopilot::FIELDS),
+    on_request("Placement", Scope::Home, placement::FIELDS),
     on_request("Dbstats", Scope::AllPrimaries, databases::FIELDS),
     section("Keyspace", Scope::AllPrimaries, groups::KEYSPACE),
 ];
@@ -124,6 +126,9 @@ fn render<'a>(
         }
         if cx.settings.has_autopilot() {
             choose(&mut wanted, b"autopilot");
+        }
+        if cx.view.is_some_and(|view| view.placement.chosen.version > 0) {
+            choose(&mut wanted, b"placement");
         }
         if cx.settings.has_gateway() || cx.client.shared.is_gateway_link() {
             choose(&mut wanted, b"gateway");

@@ -237,6 +237,7 @@ impl DeletingScript {
         let write = Write { command, request: raw, cleanup, site };
         self.writes.add(write, cx.client).inspect_err(|_| {
             let conflict = Conflict::new(Reason::NotStepwise, "eval", KeySpan::of([raw.arg(1)]));
+            cx.request_gathering(&conflict);
             cx.record_refusal(conflict.of_script(&hex_digest(&self.source.sha)));
         })?;
         Ok(match site {

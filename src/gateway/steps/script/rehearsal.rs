@@ -22,12 +22,14 @@ use crate::state::scripting::scripts::CachedScript;
 /// The invented replies may keep it from ending.
 const PAUSES_MAX: u32 = 100;
 
-/// How a rehearsed script must run.
+/// What the first steps of a request have shown about how it must run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::gateway) enum Verdict {
     /// On the primary of its slot. If it leaves that slot nevertheless, it fails.
     Atomic,
     InSteps,
+    /// It is a RENAME whose key may not be lost.
+    NotEvictable,
 }
 
 pub(in crate::gateway) struct Rehearsal {

@@ -37,8 +37,8 @@ mod summed;
 pub use load::{LoadOptions, Outcome, Record, Sink, load};
 pub use raw::{RawBatch, RawRecord, RecordMeta, Undecoded};
 pub use save::{
-    AUX_COPIED_SLOTS, AUX_LOG, FileWriter, Header, Hints, RecordEncoder, ReplicationPoint,
-    RequiredVersion, put_version, write_record,
+    AUX_COPIED_SLOTS, AUX_LOG, AUX_PLACEMENT, FileWriter, Header, Hints, RecordEncoder,
+    ReplicationPoint, RequiredVersion, put_version, write_record,
 };
 pub use stored::{STORED_HEAD, StoredEntry};
 

@@ -24,6 +24,9 @@ pub const AUX_LOG: &str = "redpoll-log";
 /// The name of the auxiliary field with [`Header::copied_slots`].
 pub const AUX_COPIED_SLOTS: &str = "redpoll-copied-slots";
 
+/// The name of the auxiliary field with [`Header::placement`].
+pub const AUX_PLACEMENT: &str = "redpoll-placement";
+
 /// The metadata written before the first key.
 #[derive(Clone, Debug)]
 pub struct Header {
@@ -39,6 +42,8 @@ pub struct Header {
     /// The slots whose keys in this file are only copies of another node's keys, and may be
     /// outdated. A backup must not restore those keys.
     pub copied_slots: SlotSet,
+    /// The placement at the moment of the snapshot, which tells a backup the owner of each key.
+    pub placement: Option<String>,
     /// The file is the base of an append-only file: expired keys are kept when it is loaded.
     pub is_aof_base: bool,
     /// The RDB version that the records need, as far as that is known before they are written.
@@ -155,6 +160,9 @@ impl<W: Write> FileWriter<W> {
         }
         if !header.copied_slots.is_empty() {
             aux(AUX_COPIED_SLOTS, header.copied_slots.to_string().as_bytes());
+        }
+        if let Some(placement) = &header.placement {
+            aux(AUX_PLACEMENT, placement.as_bytes());
         }
         aux("aof-base", &number(i64::from(header.is_aof_base)));
         file.put(&text.out)?;

@@ -252,6 +252,7 @@ pub(super) fn header() -> Header {
         replication: Some(ReplicationPoint { db: 3, id, offset: 12_345_678_901 }),
         log: None,
         copied_slots: crate::base::SlotSet::empty(),
+        placement: None,
         is_aof_base: true,
         version: crate::persist::rdb::VERSION,
         dialect: Dialect::Redis,

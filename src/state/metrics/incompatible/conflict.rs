@@ -34,10 +34,12 @@ pub enum Reason {
     NotEvictable,
     /// A deleting script in steps would have to delete a protected key twice.
     NotStepwise,
+    /// It uses a whole database together with a spread one.
+    OtherPlacement,
 }
 
 impl Reason {
-    const ALL: [Reason; 8] = [
+    const ALL: [Reason; 9] = [
         Reason::SeveralSlots,
         Reason::UndeclaredKey,
         Reason::AllShards,
@@ -46,6 +48,7 @@ impl Reason {
         Reason::Database,
         Reason::NotEvictable,
         Reason::NotStepwise,
+        Reason::OtherPlacement,
     ];
 
     /// Its name in the log and in the reply to CLUSTER INCOMPATIBLE.
@@ -60,6 +63,7 @@ impl Reason {
             Reason::Database => "database",
             Reason::NotEvictable => "not-evictable",
             Reason::NotStepwise => "not-stepwise",
+            Reason::OtherPlacement => "other-placement",
         }
     }
 
@@ -75,7 +79,8 @@ impl Reason {
             Reason::SeveralSlots
             | Reason::UndeclaredKey
             | Reason::NotEvictable
-            | Reason::NotStepwise => "CROSSSLOT",
+            | Reason::NotStepwise
+            | Reason::OtherPlacement => "CROSSSLOT",
             Reason::AllShards | Reason::SortPattern | Reason::NoCluster | Reason::Database => "ERR",
         }
     }
@@ -145,12 +150,24 @@ pub struct Conflict {
     /// A script's digest in hexadecimal, or a function's name. Empty for other requests.
     pub script: Excerpt,
     pub keys: KeySpan,
+    /// Whether a whole database would serve the request.
+    pub is_served_whole: bool,
+    /// The database that must be whole for that, unless it is the connection's.
+    pub db: Option<u8>,
 }
 
 impl Conflict {
     #[must_use]
     pub fn new(reason: Reason, command: &'static str, keys: KeySpan) -> Conflict {
-        Conflict { reason, command, call: None, script: Excerpt::new(), keys }
+        Conflict {
+            reason,
+            command,
+            call: None,
+            script: Excerpt::new(),
+            keys,
+            is_served_whole: reason != Reason::Database,
+            db: None,
+        }
     }
 
     /// The same conflict, of the script with this digest or of the function with this name.
@@ -195,8 +212,6 @@ pub struct MissedCalls {
 /// What the commands of [`MissedCalls`] would have done.
 #[derive(Debug)]
 pub enum Missed {
-    /// They only read the keys that they name.
-    Reads,
     /// They only delete keys. This is the latest one.
     Deletions(Box<[u8]>),
     Other,

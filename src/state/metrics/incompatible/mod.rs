@@ -15,6 +15,7 @@ pub use self::conflict::{
     CallConflict, CallOutcome, Conflict, Excerpt, KeySpan, Missed, MissedCalls, Reason,
 };
 use super::log_limit::LogLimit;
+use crate::base::DatabaseSet;
 use crate::base::{CachePadded, Millis};
 use crate::config::Settings;
 use crate::state::Client;
@@ -86,6 +87,8 @@ impl Totals {
 struct WorkerRecord {
     entries: Vec<Entry>,
     totals: Totals,
+    /// The databases that must be whole to serve their requests. Unlike entries, none is dropped.
+    need_whole: DatabaseSet,
 }
 
 impl WorkerRecord {
@@ -95,6 +98,9 @@ impl WorkerRecord {
             refused: entry.is_refused.into(),
             latest_refusal: entry.is_refused.then_some(entry.latest),
         });
+        if entry.conflict.is_served_whole {
+            self.need_whole.insert(entry.conflict.db.unwrap_or(entry.db));
+        }
         entry.merge_into(&mut self.entries);
         if self.entries.len() > WORKER_ENTRIES_MAX {
             let oldest = (0..self.entries.len()).min_by_key(|&at| self.entries[at].latest);
@@ -141,6 +147,12 @@ impl IncompatibleRequests {
     #[must_use]
     pub fn totals(&self) -> Totals {
         self.workers.iter().map(|worker| worker.lock().totals).fold(Totals::default(), Totals::plus)
+    }
+
+    /// The databases with requests that they would serve if they were whole.
+    #[must_use]
+    pub fn needing_whole(&self) -> DatabaseSet {
+        self.workers.iter().flat_map(|worker| worker.lock().need_whole.iter()).collect()
     }
 
     /// The most recent kinds of requests, the latest first.

@@ -68,7 +68,15 @@ pub(super) fn save_keys(
         Ok(Interval { before, after: Observation::after(session, &node.address)? })
     };
     let intervals = nodes.iter().zip(before).map(observe).collect::<Result<Vec<_>, ToolError>>()?;
-    let stable = stable_slots(holders, &intervals, &reading.slots);
+    let mut stable = stable_slots(holders, &intervals, &reading.slots);
+    let placement = intervals[0].before.placement.clone();
+    if !placement.has_same_moves(&intervals[0].after.placement) {
+        stable = SlotSet::empty();
+    }
+    if placement.is_in_use() {
+        // Only a snapshot says that keys of other slots belong to this one.
+        stable.remove(Slot::HOME);
+    }
     let mut snapshots = Vec::new();
     for ((node, name), (file, path)) in nodes.iter().zip(names).zip(files) {
         if !stable.is_empty() {
@@ -80,7 +88,7 @@ pub(super) fn save_keys(
     let obstacle = reading.obstacle.or_else(|| {
         (stable != *slots).then(|| Obstacle::temporary(format!("slots {moving} keep moving")))
     });
-    Ok(Saved { snapshots, slots: stable, obstacle })
+    Ok(Saved { snapshots, slots: stable, obstacle, placement })
 }
 
 /// The slots whose keys can only have moved from the owner to the target during the read.
@@ -109,6 +117,7 @@ impl Reading {
         is_target: bool,
         write: &mut impl FnMut(u32, &[u8], &Value) -> Result<(), ToolError>,
     ) -> Result<(), ToolError> {
+        link.name_as_tool()?;
         for database in databases::in_use(link)? {
             link.select(database)?;
             let mut keys = Vec::new();

@@ -18,6 +18,9 @@ const VERSION_UNFILTERED: u32 = 1;
 /// The manifest version if a snapshot has keys outside its listed slots, so readers must filter.
 const VERSION_FILTERED: u32 = 2;
 
+/// The manifest version if a database is whole, so that its keys belong to slot 0.
+const VERSION_PLACED: u32 = 3;
+
 /// The contents of [`MANIFEST`]. Earlier releases did not write the optional fields.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Manifest {
@@ -51,10 +54,14 @@ pub(super) struct Snapshot {
 }
 
 impl Manifest {
-    pub(super) fn new(snapshots: Vec<Snapshot>) -> Manifest {
+    pub(super) fn new(snapshots: Vec<Snapshot>, has_whole: bool) -> Manifest {
         let left_out: u64 = snapshots.iter().filter_map(|snapshot| snapshot.left_out).sum();
         let keys = snapshots.iter().map(|snapshot| snapshot.keys).sum::<u64>() - left_out;
-        let version = if left_out == 0 { VERSION_UNFILTERED } else { VERSION_FILTERED };
+        let version = match left_out {
+            _ if has_whole => VERSION_PLACED,
+            0 => VERSION_UNFILTERED,
+            _ => VERSION_FILTERED,
+        };
         let strays_checked = snapshots.iter().any(|it| it.stray_slots.is_some()).then_some(true);
         Manifest { version, keys: Some(keys), strays_checked, snapshots }
     }
@@ -124,7 +131,7 @@ pub(super) fn list(path: &Path) -> Result<Listing, ToolError> {
 
 fn list_ours(directory: &Path, path: &Path) -> Result<Listing, ToolError> {
     let Manifest { version, keys, strays_checked, snapshots } = read_json(path)?;
-    if ![VERSION_UNFILTERED, VERSION_FILTERED].contains(&version) {
+    if ![VERSION_UNFILTERED, VERSION_FILTERED, VERSION_PLACED].contains(&version) {
         let path = path.display();
         return Err(ToolError::Usage(format!("{path}: version {version} is not supported")));
     }

@@ -32,6 +32,7 @@ use super::plan::failed;
 use super::{Session, show};
 use crate::base::error::with_causes;
 use crate::base::{NodeId, Slot, SlotSet};
+use crate::cluster::placement::Placement;
 use crate::tools::client::{Address, Info, ToolError, Topology, ranges};
 use crate::tools::threads::map_concurrently;
 
@@ -67,12 +68,13 @@ pub(super) fn backup(session: &Session, options: &BackupOptions) -> Result<(), T
         saved: SlotSet::empty(),
         file_counts: BTreeMap::new(),
         reads_by_key: false,
+        placement: Placement::default(),
     };
     let unsaved_keys = keys_without_slots(session, &topology);
     backup.save_all(topology).map_err(|error| error.after("no backup was made"))?;
     backup.bar.finish_and_clear();
     let unassigned = Slot::all().collect::<SlotSet>().without(&backup.saved);
-    let manifest = Manifest::new(backup.snapshots);
+    let manifest = Manifest::new(backup.snapshots, !backup.placement.whole().is_empty());
     directory.commit(&manifest)?;
     let mut keys = manifest.keys.unwrap_or(0);
     let mut warnings = unsaved_keys;
@@ -117,6 +119,8 @@ struct Backup<'a> {
     file_counts: BTreeMap<NodeId, u32>,
     /// Whether a few slots of one owner are read key by key.
     reads_by_key: bool,
+    /// The placement during the reads of `snapshots`.
+    placement: Placement,
 }
 
 /// One read of a round.
@@ -179,6 +183,9 @@ impl Backup<'_> {
             if saved.snapshots.is_empty() {
                 job.names.iter().for_each(|name| self.directory.discard(name));
             }
+            if !saved.snapshots.is_empty() {
+                self.follow(saved.placement);
+            }
             self.saved = self.saved.union(&saved.slots);
             self.snapshots.extend(saved.snapshots);
             saved.obstacle.into_iter().for_each(|obstacle| plan.report(obstacle));
@@ -186,8 +193,19 @@ impl Backup<'_> {
         Ok(plan.obstacle)
     }
 
+    /// Discards the earlier files if a database has moved since, because they may lack its keys.
+    fn follow(&mut self, placement: Placement) {
+        if !self.placement.has_same_moves(&placement) {
+            self.snapshots.drain(..).for_each(|it| self.directory.discard(&it.file));
+            self.saved = SlotSet::empty();
+            self.reads_by_key = false;
+        }
+        self.placement = placement;
+    }
+
     fn job(&mut self, holders: Holders, slots: SlotSet) -> Job {
-        let is_few = self.reads_by_key && slots.len() <= BY_KEY_SLOTS_MAX;
+        let has_whole = self.placement.is_in_use() && slots.contains(Slot::HOME);
+        let is_few = self.reads_by_key && slots.len() <= BY_KEY_SLOTS_MAX && !has_whole;
         let name = |node: NodeId| match self
             .file_counts
             .entry(node)

@@ -6,6 +6,7 @@
 //! statistics. Neither says which slot was affected, so the whole read is repeated.
 
 use crate::base::{Slot, SlotSet};
+use crate::cluster::placement::Placement;
 use crate::tools::client::{Address, Direction, Info, Job, Link, Member, ToolError, discovery};
 use crate::tools::cluster::Session;
 
@@ -21,6 +22,7 @@ pub(super) struct Observation {
     received: u64,
     /// The slots of the node's running atomic migrations.
     migrating: SlotSet,
+    pub placement: Placement,
 }
 
 impl Observation {
@@ -59,6 +61,7 @@ impl Observation {
             sent: calls("migrate"),
             received: calls("restore-asking").wrapping_add(calls("cluster|syncslots")),
             migrating: SlotSet::empty(),
+            placement: info.placement(),
         }
     }
 

@@ -13,6 +13,7 @@ use super::plan::Obstacle;
 use super::scan::Scan;
 use super::strays::{self, ForeignKeys};
 use crate::base::SlotSet;
+use crate::cluster::placement::Placement;
 use crate::resp::client::encode_command;
 use crate::tools::client::{Address, Member, ToolError, ranges};
 use crate::tools::cluster::{Session, snapshot};
@@ -24,6 +25,8 @@ pub(super) struct Saved {
     pub slots: SlotSet,
     /// Why other slots of the read were not saved.
     pub obstacle: Option<Obstacle>,
+    /// The placement during the read.
+    pub placement: Placement,
 }
 
 impl Saved {
@@ -64,8 +67,9 @@ pub(super) fn save_snapshot(
         )));
     };
     let stray_slots = (!strays.is_empty()).then(|| ranges::show(&strays));
+    let placement = scan.placement.clone();
     let snapshot = Snapshot { stray_slots, ..describe(primary, name, &slots, scan) };
-    Ok(Saved { snapshots: vec![snapshot], slots, obstacle: None })
+    Ok(Saved { snapshots: vec![snapshot], slots, obstacle: None, placement })
 }
 
 /// A node whose snapshots are downloaded into the backup's directory.

@@ -6,9 +6,11 @@ use std::path::Path;
 use sha2::{Digest, Sha256};
 
 use super::{failed, open};
+use crate::base::DatabaseSet;
 use crate::base::{Slot, SlotSet};
+use crate::cluster::placement::Placement;
 use crate::persist::rdb::Fault;
-use crate::persist::rdb::file::{AUX_COPIED_SLOTS, Record, Sink};
+use crate::persist::rdb::file::{AUX_COPIED_SLOTS, AUX_PLACEMENT, Record, Sink};
 use crate::tools::client::{ToolError, ranges};
 use crate::tools::cluster::snapshot;
 
@@ -24,13 +26,18 @@ pub(super) struct Scan {
     pub offset: Option<u64>,
     /// The source code of the function libraries.
     pub libraries: Vec<Vec<u8>>,
+    /// The placement that the node knew at the time.
+    pub placement: Placement,
 }
 
 /// What [`Scan::of`] reports about a key.
 #[derive(Clone, Copy)]
 pub(super) struct KeyInfo<'a> {
     pub is_in_slots: bool,
-    /// Whether the file marks it as a copy that an atomic migration has made or left behind.
+    /// Its routing slot.
+    pub slot: Slot,
+    /// Whether the file marks it as a copy that an atomic migration, or a move of its database, has
+    /// made or left behind.
     pub is_copy: bool,
     /// The name of its type, if redpoll cannot hold it.
     pub unsupported: Option<&'a str>,
@@ -47,7 +54,14 @@ impl Scan {
         visit: impl FnMut(u8, &[u8], KeyInfo<'_>),
     ) -> Result<Scan, ToolError> {
         let mut file = Hashing { file: open(path)?, hash: Sha256::new(), bytes: 0 };
-        let mut scanner = Scanner { scan: Scan::default(), slots, copied: SlotSet::empty(), visit };
+        let mut scanner = Scanner {
+            scan: Scan::default(),
+            slots,
+            copied: SlotSet::empty(),
+            whole: DatabaseSet::EMPTY,
+            moved: DatabaseSet::EMPTY,
+            visit,
+        };
         snapshot::read(&mut file, path.display(), &mut scanner)?;
         io::copy(&mut file, &mut io::sink()).map_err(|cause| failed("read", path, cause))?;
         Ok(Scan {
@@ -77,17 +91,20 @@ struct Scanner<'a, F> {
     scan: Scan,
     slots: &'a SlotSet,
     copied: SlotSet,
+    whole: DatabaseSet,
+    /// The databases whose foreign keys come from a move.
+    moved: DatabaseSet,
     visit: F,
 }
 
 impl<F: FnMut(u8, &[u8], KeyInfo<'_>)> Scanner<'_, F> {
     fn count(&mut self, database: u8, key: &[u8], unsupported: Option<&str>) {
-        let slot = Slot::of(key);
+        let slot = self.whole.routing_slot(database, Slot::of(key));
         let is_in_slots = self.slots.contains(slot);
-        let is_copy = self.copied.contains(slot);
+        let is_copy = self.copied.contains(slot) || self.moved.contains(database);
         self.scan.keys += 1;
         self.scan.outside += u64::from(!is_in_slots);
-        (self.visit)(database, key, KeyInfo { is_in_slots, is_copy, unsupported });
+        (self.visit)(database, key, KeyInfo { is_in_slots, slot, is_copy, unsupported });
     }
 }
 
@@ -117,6 +134,15 @@ impl<F: FnMut(u8, &[u8], KeyInfo<'_>)> Sink for Scanner<'_, F> {
             self.scan.offset = text.parse().ok();
         } else if name == AUX_COPIED_SLOTS.as_bytes() {
             self.copied = self.copied.union(&ranges::parse(text).unwrap_or_default());
+        } else if let Some(placement) = placement_in(name, value) {
+            self.whole = placement.whole();
+            self.moved = placement.moved().iter().chain(placement.moving()).collect();
+            self.scan.placement = placement;
         }
     }
+}
+
+/// The placement in an auxiliary field of a snapshot, if this field has it.
+fn placement_in(name: &[u8], value: &[u8]) -> Option<Placement> {
+    (name == AUX_PLACEMENT.as_bytes()).then(|| Placement::from_json(value))?
 }

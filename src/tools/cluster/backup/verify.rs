@@ -8,6 +8,7 @@ use xxhash_rust::xxh3::xxh3_128_with_seed;
 use super::manifest::{self, ListedFile, MANIFEST, Snapshot};
 use super::scan::{KeyInfo, Scan};
 use crate::base::{Slot, SlotSet};
+use crate::cluster::placement::Placement;
 use crate::tools::client::{ToolError, ranges};
 use crate::tools::cluster::{Session, show};
 
@@ -32,6 +33,7 @@ pub(super) struct Verified {
     pub strays: Strays,
     /// The slots that no snapshot covers.
     pub missing_slots: SlotSet,
+    pub placement: Placement,
 }
 
 /// A key of a type that redpoll cannot hold.
@@ -97,11 +99,11 @@ pub(super) fn verify(path: &Path) -> Result<Verified, ToolError> {
     let mut verified = Verified::default();
     // Possible stray keys (those outside their file's slots), as fingerprint and database.
     let mut foreign = BTreeMap::new();
-    for file in &listing.files {
+    for (index, file) in listing.files.iter().enumerate() {
         let scan = Scan::of(&file.path, &file.slots, |database, key, info| {
             if info.is_in_slots {
                 *verified.databases.entry(database).or_default() += 1;
-            } else if file.stray_slots.contains(Slot::of(key)) && !info.is_copy {
+            } else if file.stray_slots.contains(info.slot) && !info.is_copy {
                 foreign.insert(fingerprint(database, key), database);
             } else {
                 return;
@@ -111,6 +113,18 @@ pub(super) fn verify(path: &Path) -> Result<Verified, ToolError> {
             }
         })?;
         file.entry.iter().try_for_each(|entry| compare(&file.path, entry, &scan))?;
+        // `backup` has checked that itself, and its files of single slots name no placement.
+        let is_unchecked = index > 0 && listing.keys.is_none();
+        if is_unchecked && !verified.placement.has_same_moves(&scan.placement) {
+            return Err(ToolError::Failed(format!(
+                "a database has moved between the snapshots, so {} may lack keys: take the \
+                 backup again",
+                path.display()
+            )));
+        }
+        if scan.placement.version > verified.placement.version {
+            verified.placement = scan.placement;
+        }
         scan.libraries.into_iter().for_each(|source| verified.add_library(source));
     }
     let found: u64 = verified.databases.values().sum();

@@ -22,6 +22,7 @@ pub enum Kind {
     StrayKeys,
     Databases,
     ShardingRefusal,
+    Placement,
     // Nodes.
     SilentNode,
     BusLink,

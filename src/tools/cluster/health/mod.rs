@@ -9,6 +9,7 @@ pub(super) mod drift;
 mod finding;
 #[cfg(test)]
 mod layout_tests;
+pub(super) mod placement;
 mod redundancy;
 pub(super) mod refusals;
 mod remedy;
@@ -78,6 +79,7 @@ pub(super) fn examine_all(topology: &Topology, statuses: &Statuses) -> Vec<Findi
     let nodes: Vec<_> = evidence.nodes().collect();
     found.extend(stalls::examine(&nodes));
     found.extend(databases::examine(&nodes));
+    found.extend(placement::examine(&nodes));
     found.extend(compression::examine(topology, statuses));
     found.extend(drift::examine(&nodes));
     found.extend(zones::examine(&evidence));

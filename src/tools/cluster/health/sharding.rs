@@ -21,7 +21,13 @@ pub(in crate::tools::cluster) fn examine(
     report: &Report,
     infos: &[(String, &Info)],
 ) -> Vec<Finding> {
-    let recent: Vec<&Requests> = report.requests.iter().filter(|it| is_warning(it)).collect();
+    let placements = infos.iter().map(|(_, info)| info.placement());
+    let placement = placements.max_by_key(|it| it.version).unwrap_or_default();
+    let is_cured = |kind: &RequestKind| {
+        kind.is_served_whole && u8::try_from(kind.db).is_ok_and(|db| placement.is_whole(db))
+    };
+    let recent = report.requests.iter().filter(|it| is_warning(it) && !is_cured(&it.kind));
+    let recent: Vec<&Requests> = recent.collect();
     let warning = |requests: &&Requests| {
         let remedy = format!("{}. {RESET_ADVICE}", explain(&requests.kind).remedy);
         Kind::ShardingRefusal.warning(describe(requests), remedy)
@@ -128,44 +134,46 @@ fn reason_of(kind: &RequestKind) -> Option<Reason> {
 
 struct Explanation {
     cause: &'static str,
-    remedy: &'static str,
+    remedy: String,
 }
 
 fn explain(kind: &RequestKind) -> Explanation {
-    let (cause, remedy) = match reason_of(kind) {
-        Some(Reason::SeveralSlots) => (
-            "The keys are in several slots",
-            "give the keys the same {hash tag}, or move the application to a single shard",
-        ),
-        Some(Reason::UndeclaredKey) => (
-            "The script uses a key outside the slot of its declared keys",
-            "declare a key, and give all keys its {hash tag}, or move the application to a single \
-             shard",
-        ),
-        Some(Reason::AllShards) => (
-            "The command needs all shards",
-            "send it outside the transaction or script, or move the application to a single shard",
-        ),
-        Some(Reason::SortPattern) => (
-            "A pattern can name keys of another slot",
-            "begin the pattern with the key's hash tag, or move the application to a single shard",
-        ),
-        Some(Reason::NoCluster) => {
-            ("The script has the flag no-cluster", "move the application to a single shard")
+    let cause = match reason_of(kind) {
+        Some(Reason::SeveralSlots) => "The keys are in several slots",
+        Some(Reason::UndeclaredKey) => {
+            "The script uses a key outside the slot of its declared keys"
         }
-        Some(Reason::Database) => (
-            "Several shards serve only cluster-databases, and have no SWAPDB",
-            "raise cluster-databases on all nodes, or move the application to a single shard",
+        Some(Reason::AllShards) => "The command needs all shards",
+        Some(Reason::SortPattern) => "A pattern can name keys of another slot",
+        Some(Reason::NoCluster) => "The script has the flag no-cluster",
+        Some(Reason::Database) => "Several shards serve only cluster-databases, and have no SWAPDB",
+        Some(Reason::NotEvictable) => {
+            "The keys are in several slots, and the key may not be evicted"
+        }
+        Some(Reason::NotStepwise) => {
+            "The script uses the reply of a deletion and then removes a member"
+        }
+        Some(Reason::OtherPlacement) => "It uses a whole database together with a spread one",
+        None => "This release of the tool does not know the reason",
+    };
+    let remedy = match reason_of(kind) {
+        None => "see the nodes' logs".to_owned(),
+        Some(Reason::Database) => {
+            "raise cluster-databases on all nodes, or move the application to a single shard"
+                .to_owned()
+        }
+        Some(Reason::OtherPlacement) => {
+            "give both databases the same placement with redpoll cluster place".to_owned()
+        }
+        Some(_) if kind.is_served_whole => format!(
+            "give the application an unused database number, or run redpoll cluster place NODE \
+             {} whole",
+            kind.db
         ),
-        Some(Reason::NotEvictable) => (
-            "The keys are in several slots, and the key may not be evicted",
-            "give the keys the same {hash tag}, or let their database's policy evict them",
-        ),
-        Some(Reason::NotStepwise) => (
-            "The script uses the reply of a deletion and then removes a member",
-            "discard that reply, set an allkeys- policy, or move the application to a single shard",
-        ),
-        None => ("This release of the tool does not know the reason", "see the nodes' logs"),
+        Some(_) => {
+            "send it outside the transaction or script, or move the application to a single shard"
+                .to_owned()
+        }
     };
     Explanation { cause, remedy }
 }

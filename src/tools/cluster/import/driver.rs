@@ -303,7 +303,7 @@ impl<'a> ImportDriver<'a> {
                     })?;
                     bar.inc(page.keys.len() as u64);
                     let foreign = match side {
-                        Side::Source => self.foreign_keys(primary, &page.keys)?,
+                        Side::Source => self.foreign_keys(primary, database, &page.keys)?,
                         Side::Target => Vec::new(),
                     };
                     visit(self, database, page.keys)?;
@@ -317,11 +317,16 @@ impl<'a> ImportDriver<'a> {
 
     /// Those of a source primary's keys whose slots belong to another primary. Fails if a slot has
     /// no owner, because waiting would not help.
-    fn foreign_keys(&self, node: &Primary, keys: &[Vec<u8>]) -> Result<Vec<Vec<u8>>, ToolError> {
+    fn foreign_keys(
+        &self,
+        node: &Primary,
+        database: u32,
+        keys: &[Vec<u8>],
+    ) -> Result<Vec<Vec<u8>>, ToolError> {
         let primaries = &self.copier.source.primaries;
         let mut foreign = Vec::new();
         for key in keys {
-            match primaries.owner(Slot::of(key)) {
+            match primaries.owner(self.copier.source.router.routing_slot(database, Slot::of(key))) {
                 Some(owner) if owner.id == node.id => {}
                 Some(_) => foreign.push(key.clone()),
                 None => {
@@ -342,7 +347,7 @@ impl<'a> ImportDriver<'a> {
     fn record_if_misplaced(&mut self, node: &Primary, database: u32, key: &[u8]) {
         const COUNT: usize = 1000;
         let copier = &mut self.copier;
-        let slot = Slot::of(key);
+        let slot = copier.source.router.routing_slot(database, Slot::of(key));
         let name = KeyName::new(database, key);
         let is_found = copier.merge_state.is_from_source(KeyId::new(database, key))
             || copier.skipped.contains_key(&name);

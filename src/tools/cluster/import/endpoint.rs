@@ -34,6 +34,9 @@ impl Endpoint {
         let before = unix_millis().0;
         let first_info = links.with(entry, read_info)?;
         let after = unix_millis().0;
+        if first_info.product().0 == "redpoll" {
+            links.name_as_tool();
+        }
         let theirs = first_info.number("server_time_usec") / 1000;
         let nearest = theirs.max(before).min(after);
         let is_off = theirs != 0 && theirs.abs_diff(nearest) > CLOCK_TOLERANCE_MILLIS;
@@ -97,6 +100,7 @@ impl Endpoint {
         let changes = now.changes_since(&self.primaries);
         self.router.assign(&Slot::all().collect(), &self.entry);
         now.all.iter().for_each(|primary| self.router.assign(&primary.slots, &primary.address));
+        self.router.set_whole(now.placement().whole());
         self.primaries = now;
         Ok(changes)
     }

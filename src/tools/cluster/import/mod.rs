@@ -34,6 +34,7 @@ use self::finish::Ending;
 use self::merge_state::MergeState;
 use self::selection::{KeyName, Selection};
 use super::interrupt::Interrupt;
+use super::place;
 use super::tls::SourceTls;
 use super::{Session, databases, show};
 use crate::tools::client::reply::lossy;
@@ -124,6 +125,9 @@ pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError>
             ))?;
         }
     }
+    let whole = source.primaries.placement().whole().iter().map(u32::from);
+    let whole = whole.filter(|it| selection.contains(*it)).map(|it| selection.target_of(it));
+    place::keep_whole(session, &topology, whole.filter_map(|it| u8::try_from(it).ok()).collect());
     let merge_state = MergeState::new(options.delete_extra);
     let copier =
         Copier::new(session, (source, target), selection, merge_state, options.skip_unsupported);

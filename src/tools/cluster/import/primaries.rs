@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::base::{Slot, SlotSet};
+use crate::cluster::placement::Placement;
 use crate::resp::Value;
 use crate::tools::client::{
     Address, Info, Link, Links, Node, ToolError, discovery, property, split_args,
@@ -125,6 +126,14 @@ impl Primaries {
         self.all.iter().find(|primary| primary.slots.contains(slot))
     }
 
+    pub(super) fn placement(&self) -> Placement {
+        self.all
+            .iter()
+            .map(|it| it.info.placement())
+            .max_by_key(|it| it.version)
+            .unwrap_or_default()
+    }
+
     /// The slots that are assigned to no node.
     pub(super) fn unassigned(&self) -> SlotSet {
         Slot::all().filter(|slot| self.owner(*slot).is_none()).collect()
@@ -149,6 +158,11 @@ impl Primaries {
         for new in &self.all {
             let old = before.primary(&new.id).map(|old| old.slots.clone()).unwrap_or_default();
             new.slots.without(&old).iter().for_each(|slot| changes.moved.insert(slot));
+        }
+        let placement = self.placement();
+        let has_moved_home = placement.is_in_use() && changes.moved.contains(Slot::HOME);
+        if has_moved_home || !placement.has_same_moves(&before.placement()) {
+            changes.moved = Slot::all().collect();
         }
         for old in before.all.iter().filter(|old| !old.slots.is_empty()) {
             let Some(new) = self.primary(&old.id).filter(|new| !new.slots.is_empty()) else {

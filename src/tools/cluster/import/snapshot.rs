@@ -119,8 +119,9 @@ impl Sink for Batcher<'_, '_> {
             self.database = database;
         }
         let source = &self.driver.copier.source;
+        let slot = source.router.routing_slot(database, Slot::of(&record.key));
         // In a slot that is being migrated, this may not be the current value.
-        if self.only_validates || !self.primary.slots.contains(Slot::of(&record.key)) {
+        if self.only_validates || !self.primary.slots.contains(slot) {
             self.driver.stale.insert(Slot::of(&record.key));
             let running = self.driver.stop_if_interrupted();
             return self.end_on_error(running);

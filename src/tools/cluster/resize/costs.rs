@@ -1,5 +1,6 @@
 //! The costs of a resize, as sentences for the question.
 
+use super::inspection::InspectedNode;
 use super::inspection::Inspection;
 use super::plan::Plan;
 use super::progress;
@@ -8,6 +9,7 @@ use crate::cluster::survival::{Cluster, Node, Outcome, Repair, Rule, Shard};
 use crate::config::deployment::Deployment;
 use crate::config::shape::Shape;
 use crate::tools::cluster::show::bytes;
+use std::collections::BTreeSet;
 
 pub(super) fn of(inspection: &Inspection, plan: &Plan) -> Vec<String> {
     let Plan { from, to, .. } = *plan;
@@ -21,7 +23,11 @@ pub(super) fn of(inspection: &Inspection, plan: &Plan) -> Vec<String> {
         costs.push(format!("The cache evicts about {evicted} of its {data} of data."));
     }
     if from.is_single_shard && !to.is_single_shard {
-        costs.push("MSET, transactions and scripts are then atomic only within a slot.".to_owned());
+        costs.push(
+            "In a spread database, MSET, transactions and scripts are then atomic only \
+             within a slot."
+                .to_owned(),
+        );
     }
     if from.acks > 0 && to.acks == 0 {
         costs.extend(lost_guarantee(inspection));
@@ -41,6 +47,24 @@ pub(super) fn of(inspection: &Inspection, plan: &Plan) -> Vec<String> {
         costs.push("From now on, the shape overrides the nodes' files.".to_owned());
     }
     costs
+}
+
+/// A sentence for each database that stays on one shard when the cluster grows.
+pub(super) fn of_whole(inspection: &Inspection, plan: &Plan, whole: &BTreeSet<u8>) -> Vec<String> {
+    let guarantee = match plan.from.acks > 0 && plan.to.acks == 0 {
+        true => " It loses min-replicas-to-ack, so a crash can lose its latest jobs.",
+        false => "",
+    };
+    let sentence = |database: &u8| {
+        let size =
+            |node: &InspectedNode| node.info.count(&format!("dbstat_db{database}"), "used_memory");
+        let size = bytes(inspection.owners().map(size).sum());
+        format!(
+            "Database {database} ({size}) stays whole on one shard, because its applications \
+             need their keys together.{guarantee}"
+        )
+    };
+    whole.iter().map(sentence).collect()
 }
 
 fn lost_guarantee(inspection: &Inspection) -> Vec<String> {

@@ -22,8 +22,11 @@ use self::inspection::{Inspection, Inspector};
 use self::plan::{Plan, Stage};
 use self::progress::{Ending, Progress};
 use super::health::sharding;
+use super::incompatible::Report;
 use super::operation::{Operation, RUN_AGAIN};
+use super::place;
 use super::{Session, incompatible, show};
+use crate::cluster::placement::Declaration;
 use crate::config::shape::Shape;
 use crate::tools::client::{Address, Poll, ToolError, Topology};
 
@@ -45,7 +48,8 @@ pub(super) struct Options {
     /// shard gets 1.
     #[arg(long, value_name = "R", value_parser = clap::value_parser!(u16).range(0..=15))]
     replicas: Option<u16>,
-    /// Grow from one shard although applications send requests that several shards refuse.
+    /// Grow from one shard although applications send requests that not even a whole database
+    /// serves.
     #[arg(long)]
     allow_incompatible: bool,
 }
@@ -72,14 +76,22 @@ pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError>
     let plan = plan::plan(&inspection, options.shards, options.replicas)?;
     let changed = plan.stages.iter().any(|stage| stage.is_edit);
     let mut costs = Vec::new();
+    let mut whole = BTreeSet::new();
     if changed {
         if plan.from.is_single_shard && !plan.to.is_single_shard {
-            costs.extend(check_requests(session, options, &topology, &inspection)?);
+            let report = requests(session, &topology, &inspection);
+            whole = whole_databases(&inspection, &report);
+            costs.extend(check_requests(options, report, &whole)?);
+            costs.extend(costs::of_whole(&inspection, &plan, &whole));
         }
         costs.extend(costs::of(&inspection, &plan));
         ask(session, &inspection, &plan, &costs)?;
     }
     let ending = Operation::run(session, RUN_AGAIN, |operation| {
+        let placement = inspection.coordinator().map(|it| it.info.placement()).unwrap_or_default();
+        for &database in whole.iter().filter(|it| !placement.is_whole(**it)) {
+            place::place(operation, &topology, database, "whole")?;
+        }
         let mut ending = Ending::default();
         for stage in &plan.stages {
             if stage.is_edit {
@@ -94,21 +106,38 @@ pub(super) fn run(session: &Session, options: &Options) -> Result<(), ToolError>
     session.show.result(&Outcome { from, to, changed, costs: &costs, ending: &ending })
 }
 
-/// Checks that the single shard's gateways have served no request that several shards refuse.
-/// Returns the lines for the question.
-fn check_requests(
-    session: &Session,
-    options: &Options,
-    topology: &Topology,
-    inspection: &Inspection,
-) -> Result<Vec<String>, ToolError> {
+/// The requests of the single shard's gateways that sharding refuses.
+fn requests(session: &Session, topology: &Topology, inspection: &Inspection) -> Report {
     // A node that was installed for the new shape has served no such request, and its short uptime
     // would hide for how long the others have counted.
     let mut gateways = topology.clone();
     let is_single_shard =
         |id| inspection.nodes.iter().any(|it| it.id == id && it.shape.is_single_shard);
     gateways.nodes.retain(|node| is_single_shard(node.me.id));
-    let report = incompatible::gather(&gateways, &session.login);
+    incompatible::gather(&gateways, &session.login)
+}
+
+/// The databases that are whole on several shards: those that need it, unless an operator has
+/// declared them spread, and those that are whole already.
+fn whole_databases(inspection: &Inspection, report: &Report) -> BTreeSet<u8> {
+    let placement = inspection.coordinator().map(|it| it.info.placement()).unwrap_or_default();
+    let is_declared = |db: &u8| {
+        placement.databases.get(db).is_some_and(|it| it.declaration == Some(Declaration::Operator))
+    };
+    let needed = report.need_whole.iter().filter_map(|db| u8::try_from(*db).ok());
+    needed.filter(|db| !is_declared(db)).chain(placement.whole().iter()).collect()
+}
+
+/// Checks that several shards would serve all requests, given their `whole` databases. Returns the
+/// lines for the question.
+fn check_requests(
+    options: &Options,
+    mut report: Report,
+    whole: &BTreeSet<u8>,
+) -> Result<Vec<String>, ToolError> {
+    let is_whole = |db: u64| u8::try_from(db).is_ok_and(|db| whole.contains(&db));
+    report.requests.retain(|it| !(it.kind.is_served_whole && is_whole(it.kind.db)));
+
     let mut found = sharding::with_remedies(&report);
     found.extend(report.unobserved.iter().map(|(node, why)| {
         format!("the requests of {node} are unknown, because CLUSTER INCOMPATIBLE failed: {why}")

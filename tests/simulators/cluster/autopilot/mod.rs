@@ -4,6 +4,7 @@ mod layout;
 mod misses;
 mod names;
 mod node_majority;
+mod placement;
 mod planning;
 mod predictions;
 mod resets;

@@ -30,7 +30,10 @@ impl World {
                     let text = self.machine(node).saved_text();
                     self.begin_save(node, Save { number, text, sync });
                 }
-                Action::ViewChanged(view) => self.nodes[node].view = Some(view),
+                Action::ViewChanged(view) => {
+                    self.nodes[node].view = Some(view);
+                    self.note_placement(node);
+                }
                 Action::Connect { node: target, ip, bus_port }
                 | Action::Reconnect { node: target, ip, bus_port } => {
                     let incarnation = self.nodes[node].incarnation;

@@ -12,6 +12,7 @@ use protocols::cluster::{Admin, ClientRouting, Input, KeyPresence, RoutingFlags}
 use protocols::shard::Term;
 use protocols::shard::slots::SlotLogId;
 
+use super::databases::database_of;
 use super::key_migration::Exchange;
 use super::{Event, World};
 use crate::cluster::checkers::serve_from_one_shard;
@@ -182,7 +183,7 @@ impl World {
 
     /// The slots in which a node has keys.
     pub(super) fn key_slots(&self, node: usize) -> SlotSet {
-        self.stored(node).data.keys.keys().copied().map(slot_of).collect()
+        self.routed_keys(node).into_iter().collect()
     }
 
     /// The node that has, or last had, this ID.
@@ -250,8 +251,12 @@ impl World {
 
     /// Deletes the keys of these slots. A primary propagates the deletions.
     pub(super) fn delete_keys(&mut self, node: usize, slots: &SlotSet) {
+        let special =
+            self.nodes[node].view.as_ref().map(|it| it.placement.special).unwrap_or_default();
+        let is_deleted =
+            |key: &Key| slots.contains(slot_of(*key)) && !special.contains(database_of(*key));
         let store = self.store(node);
-        for key in (0..KEYS).filter(|key| slots.contains(slot_of(*key))) {
+        for key in (0..2 * KEYS).filter(is_deleted) {
             if store.data.keys.remove(&key).is_some() {
                 store.propagate(Entry::Write(key, None));
             }
@@ -282,6 +287,7 @@ impl World {
         }
         self.follow_redirects();
         self.exchange_keys();
+        self.work_on_databases();
         // A slow operator leaves time for faults and for clients between two steps.
         let is_slow = self.faults.downtime_max > Millis::ZERO && self.plane.clients.rate > 0.5;
         if self.plane.has_operator && self.rng.chance(if is_slow { 0.15 } else { 0.5 }) {
@@ -321,8 +327,10 @@ impl World {
     pub(super) fn route(&self, node: usize, key: Key, asking: bool) -> Option<Result<(), Refusal>> {
         let sim = &self.nodes[node];
         let store = self.stored(node);
-        let slot = slot_of(key);
-        let is_paused = sim.paused_slots.all.contains(slot)
+        let slot = self.routing_slot(node, key);
+        let is_held = sim.view.as_ref()?.placement.held == Some(database_of(key));
+        let is_paused = is_held
+            || sim.paused_slots.all.contains(slot)
             || sim.paused_slots.writes.contains(slot)
             || sim.writes_paused
             || self.is_in_transit(node, key)

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use protocols::base::{JobId, Millis, NodeId, Slot};
 use protocols::cluster::Input;
+use protocols::cluster::frame::{Body, Frame};
 use protocols::cluster::migration::ExportEvent;
 
 use super::World;
@@ -115,6 +116,7 @@ impl World {
                 let is_there = self.reaches(to) && self.network.is_open(to.link);
                 match self.pause_left(to.node) {
                     _ if !is_there => {}
+                    _ if self.nodes[to.node].is_old && is_placement(&frame) => {}
                     Millis::ZERO => self.step(to.node, Input::Received { link: to.link, frame }),
                     paused => self.schedule(paused, Event::Arrive { to, frame }),
                 }
@@ -158,4 +160,8 @@ impl World {
             | Event::Exit { .. } => {}
         }
     }
+}
+
+fn is_placement(frame: &Bytes) -> bool {
+    Frame::decode(frame).is_ok_and(|it| matches!(it.body, Body::Placement(_)))
 }

@@ -1,5 +1,7 @@
 //! Simulated atomic slot migrations: their links, and the keys that clients write meanwhile.
 
+use protocols::base::Places;
+use std::collections::BTreeSet;
 use std::collections::{BTreeMap, VecDeque};
 
 use protocols::base::{JobId, Millis, Slot, SlotSet};
@@ -10,9 +12,9 @@ use protocols::cluster::migration::{
 };
 use protocols::cluster::{Admin, Input};
 
-use super::data::{KEYS, slot_of};
 use super::{Event, World};
 use crate::shared::aim::variant;
+use crate::shared::history::Key;
 use crate::shared::log::Entry;
 use crate::shared::{Deployment, POLL};
 
@@ -43,7 +45,10 @@ struct Link {
     /// Each end is a node and its incarnation.
     source: (usize, u64),
     target: (usize, u64),
-    slots: SlotSet,
+    places: Places,
+    is_move: bool,
+    /// The keys that the source has sent. It sends a deletion only for these.
+    sent: BTreeSet<Key>,
     packets: [VecDeque<Packet>; 2],
 }
 
@@ -179,7 +184,7 @@ impl World {
     }
 
     pub(super) fn count_keys(&mut self, node: usize, slot: Slot) {
-        let is_empty = self.stored(node).data.keys.keys().all(|key| slot_of(*key) != slot);
+        let is_empty = !self.routed_keys(node).contains(&slot);
         let counted = Admin::Migration(Command::KeysCounted { slot, is_empty });
         self.submit(node, &counted).expect("never refused");
     }
@@ -213,7 +218,9 @@ impl World {
             job,
             source: (node, self.nodes[node].incarnation),
             target: (target, self.nodes[target].incarnation),
-            slots: route.slots.clone(),
+            places: route.places.clone(),
+            is_move: route.move_version.is_some(),
+            sent: BTreeSet::new(),
             packets: Default::default(),
         };
         self.migrations.links.insert(client, link);
@@ -284,15 +291,19 @@ impl World {
     }
 
     fn establish(&mut self, client: u64, job: JobId, source: usize, target: usize, route: Route) {
-        let Route { slots, ranges, me: id, .. } = route;
-        self.drop_keys(target, &slots);
-        let establish = Command::Establish { client, job, source: id, slots, ranges };
-        let answer = self.admin(target, &Admin::Migration(establish));
+        let Route { places, ranges, me: id, move_version, .. } = route;
+        let answer = if let Some(version) = move_version {
+            self.establish_move(target, (client, id, version))
+        } else {
+            self.drop_keys(target, &places.slots);
+            self.empty_home(target, &places);
+            let establish =
+                Command::Establish { client, job, source: id, slots: places.slots, ranges };
+            self.admin(target, &Admin::Migration(establish)).map(drop).map_err(|it| it.to_string())
+        };
         match answer {
-            Err(error) => {
-                self.carry(client, Packet::ToSource(ExportEvent::Refused(error.to_string())))
-            }
-            Ok(_) => {
+            Err(error) => self.carry(client, Packet::ToSource(ExportEvent::Refused(error))),
+            Ok(()) => {
                 self.carry(client, Packet::ToTarget(SourceMessage::Ack));
                 self.step(
                     source,
@@ -329,8 +340,8 @@ impl World {
         let Some(link) = self.migrations.links.get(&client) else { return };
         let source = link.source.0;
         let target = link.target.0;
-        let slots = link.slots.clone();
-        for slot in World::written_slots().filter(|slot| slots.contains(*slot)) {
+        let (places, is_move) = (link.places.clone(), link.is_move);
+        for slot in World::written_slots().filter(|slot| places.contains(0, *slot)) {
             let keys = self.nodes[source].keys.get(&slot).cloned();
             let view = self.nodes[target].view.as_ref();
             if view.is_some_and(|view| view.arriving.contains(slot)) {
@@ -338,12 +349,16 @@ impl World {
             }
         }
         let Some(view) = self.nodes[target].view.clone() else { return };
-        let is_copied = |slot| slots.contains(slot) && view.arriving.contains(slot);
-        for key in (0..KEYS).filter(|key| is_copied(slot_of(*key))) {
-            let [value, copy] =
-                [source, target].map(|it| self.stored(it).data.keys.get(&key).copied());
-            if value != copy {
-                self.store(target).propagate(Entry::Write(key, value));
+        for key in self.keys_in(&places) {
+            let is_imported = match is_move {
+                true => view.placement.importers.contains(&client),
+                false => view.arriving.contains(self.routing_slot(target, key)),
+            };
+            let value = self.stored(source).data.keys.get(&key).copied();
+            let sent = &mut self.migrations.links.get_mut(&client).expect("found above").sent;
+            sent.extend(value.map(|_| key));
+            if is_imported && (sent.contains(&key) || !is_move) {
+                self.replace_key(target, key, value);
             }
         }
     }

@@ -3,6 +3,7 @@
 mod actions;
 mod convergence;
 mod data;
+mod databases;
 mod event;
 mod fault_injection;
 pub mod fleet;
@@ -31,6 +32,8 @@ use protocols::shard;
 
 use self::data::DataPlane;
 pub use self::data::{KEYS, keys_of_shard, slot_of};
+pub use self::databases::MOVED;
+use self::databases::Placements;
 use self::event::Event;
 pub use self::maintenance::Task;
 use self::migration::Migrations;
@@ -102,6 +105,9 @@ pub struct SimNode {
     writes_paused: bool,
     /// The operator has taken it away, so it does not restart.
     is_retired: bool,
+    /// It runs release 0.7.0, which knows no placements, and is to do so after its next start.
+    is_old: bool,
+    wants_old: bool,
     /// Its keys by slot, written by clients or imported. Used only with atomic slot migrations.
     pub keys: BTreeMap<Slot, BTreeSet<u64>>,
     pub paused_slots: PausedSlots,
@@ -144,6 +150,7 @@ pub struct World {
     /// `min-replicas-to-ack`. If it is 0, the replication log is not simulated.
     pub keeps_data: usize,
     pub migrations: Migrations,
+    pub placements: Placements,
     pub plane: DataPlane,
     pub aim: Aim,
     /// If the run records its protocol steps: those not yet collected, each with its node.
@@ -192,6 +199,7 @@ impl World {
             tally: Tally::default(),
             keeps_data: replicas,
             migrations: Migrations::default(),
+            placements: Placements::default(),
             plane: DataPlane::new(),
             aim: Aim::new(seed),
             journal: None,
@@ -248,6 +256,8 @@ impl World {
             key_transfers: Default::default(),
             writes_paused: false,
             is_retired: false,
+            is_old: false,
+            wants_old: false,
             keys: BTreeMap::new(),
             paused_slots: PausedSlots::default(),
             last_heartbeat: None,
@@ -384,8 +394,10 @@ impl World {
         }
         let now = self.local_now(node);
         let power_failed = self.faults.power_fails && self.nodes[node].incarnation > 0;
-        let file = self.nodes[node].disk.after_crash(power_failed, &mut self.rng);
-        let saved = nodes_conf::parse(file.as_deref().unwrap_or(""), now, false)
+        self.nodes[node].disk.after_crash(power_failed, &mut self.rng);
+        self.choose_release(node);
+        let file = self.nodes[node].disk.text();
+        let saved = nodes_conf::parse(file, now, false)
             .unwrap_or_else(|error| self.fail(&format!("node {node} cannot read: {error:?}")));
         let rng = self.rng.fork();
         let machine = Machine::new(self.nodes[node].settings.clone(), saved, rng, now);
@@ -416,11 +428,12 @@ impl World {
     /// Loads a restarted node's data, unless the restart lost it.
     fn load(&mut self, node: usize) {
         let lost = self.faults.loses_data && self.rng.chance(0.5);
+        let routed = self.routed_keys(node);
         let sim = &mut self.nodes[node];
         let Some(machine) = &sim.machine else { return };
         let mut slots = machine.table().me().slots.clone();
-        if let Some(store) = sim.store.as_ref().filter(|_| self.keeps_data > 0) {
-            slots = store.data.keys.keys().copied().map(slot_of).collect();
+        if self.keeps_data > 0 {
+            slots = routed.into_iter().collect();
             let own = &machine.table().primary_of(machine.table().me()).slots;
             self.plane.old_keys = self.plane.old_keys.union(&slots.without(own));
         } else if lost || !sim.keeps_data {

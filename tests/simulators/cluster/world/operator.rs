@@ -7,7 +7,6 @@ use protocols::cluster::admin::{AdminContext, SetSlot};
 use protocols::cluster::{Admin, AdminError, LocalKeys};
 use protocols::resp::Value;
 
-use super::data::slot_of;
 use super::{Event, World};
 
 /// The slots of a node's keys.
@@ -37,7 +36,7 @@ impl World {
         self.note(format!("node {node} receives {command:?}"));
         let now = self.local_now(node);
         let _span = self.span(node);
-        let keys = KeySlots(self.stored(node).data.keys.keys().copied().map(slot_of).collect());
+        let keys = KeySlots(self.routed_keys(node));
         let machine = self.nodes[node].machine.as_mut().expect("the node runs");
         let mut actions = Vec::new();
         let cx = AdminContext { keys: &keys, tls: false };

@@ -63,7 +63,8 @@ impl World {
                 let kind = [Failover::Ask, Failover::Force, Failover::Takeover];
                 let node = pick(&mut self.rng, &shard);
                 let kind = pick(&mut self.rng, &kind);
-                if self.is_awake(node) {
+                // Nothing keeps an operator from forcing a node of 0.7.0 to serve.
+                if self.is_awake(node) && !self.nodes[node].is_old {
                     drop(self.submit(node, &Admin::Failover(kind))); // a primary refuses
                 }
             }

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use protocols::base::{Millis, NodeId};
 use protocols::cluster::Input;
+use protocols::cluster::frame::Extension;
 use protocols::cluster::frame::{Body, Frame, HeartbeatKind};
 use protocols::cluster::link::{LinkId, Opened};
 
@@ -13,8 +14,14 @@ use crate::shared::Deployment;
 use crate::shared::aim::variant;
 
 impl World {
-    pub(super) fn send(&mut self, node: usize, link: LinkId, frame: Bytes) {
-        let decoded = Frame::decode(&frame).expect("what a node sends can be read");
+    pub(super) fn send(&mut self, node: usize, link: LinkId, mut frame: Bytes) {
+        let mut decoded = Frame::decode(&frame).expect("what a node sends can be read");
+        if self.nodes[node].is_old
+            && let Body::Heartbeat(heartbeat) = &mut decoded.body
+        {
+            heartbeat.extensions.retain(|it| !matches!(it, Extension::Release(_)));
+            frame = decoded.encode();
+        }
         if self.keeps_data > 0 {
             self.reach_frame(node, &decoded.body);
         }
@@ -72,6 +79,7 @@ impl World {
             Body::Heartbeat(..) => return,
             Body::ShardMessage(message) => variant(&message.kind),
             Body::Transfer(message) => format!("transfer {}", variant(message)),
+            Body::Placement(message) => format!("placement {}", variant(message)),
             other => variant(other),
         };
         self.reach(node, &format!("sent {name}"));

@@ -2,7 +2,9 @@
 
 use super::exposition::{Exposition, Kind};
 use crate::base::Millis;
+use crate::cluster::placement::Cause;
 use crate::commands::server::info::databases::{COUNTERS, figures};
+use crate::commands::server::info::placement;
 use crate::commands::server::info::reading::Reading;
 use crate::config::kind::Choices;
 use crate::state::Server;
@@ -15,6 +17,7 @@ const COUNTER_METRICS: [(&str, &str); COUNTERS.len()] = [
     ("db_expired_keys_total", "Keys of a database that were deleted because they expired."),
     ("db_rejected_writes_total", "Commands in a database that got OOM."),
     ("db_evicted_beside_queue_total", "Keys without a TTL evicted from a database with a queue."),
+    ("db_evicted_while_whole_total", "Keys evicted from a database while it was whole."),
 ];
 
 pub(super) fn write(out: &mut Exposition, reading: &Reading<'_>) {
@@ -38,6 +41,22 @@ pub(super) fn write(out: &mut Exposition, reading: &Reading<'_>) {
     let mut family = out.family("db_kept_limit_bytes", Kind::Gauge, help);
     for (db, it) in &all {
         it.kept_limit.into_iter().for_each(|limit| family.sample(&[("db", db)], limit));
+    }
+    let help = "1 if a database is whole, with the user and the command that have placed it.";
+    let mut family = out.family("db_whole", Kind::Gauge, help);
+    let mut records = placement::records(reading);
+    for db in all.iter().map(|(_, it)| it.db).chain([0]).filter(|_| reading.view.is_some()) {
+        records.entry(db).or_default();
+    }
+    for (db, record) in records {
+        let (db, Cause { user, command }) = (format!("db{db}"), &record.cause);
+        let labels = [
+            ("db", db.as_str()),
+            ("declared", record.declared()),
+            ("user", user.as_str()),
+            ("command", command.as_str()),
+        ];
+        family.sample(&labels, record.is_whole);
     }
     for (index, (name, help)) in COUNTER_METRICS.into_iter().enumerate() {
         let mut family = out.family(name, Kind::Counter, help);

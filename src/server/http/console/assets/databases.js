@@ -5,6 +5,12 @@ import { html, table } from "./dom.js";
 import * as format from "./format.js";
 
 /** @param {DatabaseStats} stats */
+function placement(stats) {
+  const name = stats.whole ? "whole" : "spread";
+  return stats.placed_by ? `${name}, by ${stats.placed_by}` : name;
+}
+
+/** @param {DatabaseStats} stats */
 function row(stats) {
   const numbers = [
     format.bytes(stats.bytes),
@@ -14,11 +20,13 @@ function row(stats) {
   return html("tr", {},
     html("td", {}, `db${stats.database}`),
     ...numbers.map((text) => html("td.number", {}, text)),
-    html("td", {}, stats.policy));
+    html("td", {}, stats.policy),
+    html("td", {}, placement(stats)));
 }
 
 /** @param {DatabaseStats[]} all */
 export function databases(all) {
   const numbers = ["Memory", "Of limit", "Keys", "Hits", "Misses", "Evicted", "Refused"];
-  return table(["Database", ...numbers.map((name) => `>${name}`), "Policy"], html("tbody", {}, ...all.map(row)));
+  const head = ["Database", ...numbers.map((name) => `>${name}`), "Policy", "Placement"];
+  return table(head, html("tbody", {}, ...all.map(row)));
 }

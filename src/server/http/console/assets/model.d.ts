@@ -116,6 +116,9 @@ export interface DatabaseStats {
   kept_bytes: number;
   kept_percent: number | null;
   evicted_beside_queue: number;
+  evicted_while_whole: number;
+  whole: boolean;
+  placed_by: string | null;
   policy: string;
 }
 

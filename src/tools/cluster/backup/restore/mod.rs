@@ -13,9 +13,11 @@ use self::offsets::{Unwritten, WriteOffsets};
 use self::pass::{Counts, Mode, Pass, Selection};
 use self::target::Target;
 use super::verify::{Unsupported, Verified, verify};
+use crate::base::DatabaseSet;
 use crate::tools::client::{Address, ToolError, Topology};
 use crate::tools::cluster::deliver::{Delivered, KeyWriter};
 use crate::tools::cluster::interrupt::Interrupt;
+use crate::tools::cluster::place;
 use crate::tools::cluster::{Session, databases, functions, show};
 
 /// A failover or restart in the target causes another pass, up to this many in all.
@@ -82,6 +84,17 @@ pub(in crate::tools::cluster) fn run(
     let target = Target::observe(session, &topology).map_err(unchanged)?;
     check_target_databases(session, options, &backup, &target.topology).map_err(unchanged)?;
     let mut restore = Restore::new(session, options, &backup, &target).map_err(unchanged)?;
+    let selection = restore.selection;
+    let whole = backup.placement.whole().iter().filter(|it| selection.has_database(*it));
+    let whole: DatabaseSet = whole.map(|it| selection.target_of(it)).collect();
+    let target = match whole.is_empty() {
+        true => target,
+        false => {
+            place::keep_whole(session, &target.topology, whole);
+            Target::observe(session, &target.topology).map_err(unchanged)?
+        }
+    };
+
     restore.write(target).map_err(|error| {
         let keys = restore.most_written();
         let advice = continuation(options);
@@ -197,6 +210,7 @@ impl<'a> Restore<'a> {
         for pass in 0..PASSES_MAX {
             self.writer.done = Delivered::default();
             self.writer.router.record_checkpoints(before.has_info());
+            self.writer.router.set_whole(before.placement().whole());
             let has_libraries = self.load_libraries(&before)?;
             let counts = self.pass(Mode::Write(&unwritten, &mut offsets))?;
             self.add_pass(pass == 0, counts);

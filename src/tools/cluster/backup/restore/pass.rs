@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use indicatif::ProgressBar;
 
 use super::offsets::{Unwritten, WriteOffsets};
+use crate::base::DatabaseSet;
 use crate::base::{Millis, Slot, SlotSet};
 use crate::engine::unix_millis;
 use crate::persist::rdb::file::{Record, Sink};
@@ -30,6 +31,10 @@ pub(super) struct Selection {
 }
 
 impl Selection {
+    pub(super) fn target_of(self, database: u8) -> u8 {
+        self.database.map_or(database, |_| self.target_database)
+    }
+
     pub(super) fn has_database(self, database: u8) -> bool {
         self.database.is_none_or(|selected| selected == database)
     }
@@ -62,6 +67,8 @@ pub(super) struct Pass<'a> {
     /// The slots of the current file, and those in which it may have stray keys.
     slots: SlotSet,
     stray_slots: SlotSet,
+    /// The databases that were whole in the backup's cluster.
+    whole: DatabaseSet,
     /// The position of the current key, and of the key at which the last batch was written.
     position: u64,
     batch_start: u64,
@@ -91,6 +98,7 @@ impl<'a> Pass<'a> {
             selection,
             slots: SlotSet::empty(),
             stray_slots: SlotSet::empty(),
+            whole: DatabaseSet::EMPTY,
             position: 0,
             batch_start: 0,
             strays: BTreeSet::new(),
@@ -105,6 +113,7 @@ impl<'a> Pass<'a> {
     /// If a file cannot be read, the key writer fails, or the user interrupts.
     pub(super) fn run(mut self, backup: &Verified) -> Result<Counts, ToolError> {
         self.strays = backup.strays.keys.clone();
+        self.whole = backup.placement.whole();
         for file in &backup.files {
             self.slots = file.slots.clone();
             self.stray_slots = file.stray_slots.clone();
@@ -123,7 +132,9 @@ impl<'a> Pass<'a> {
             return Err(ToolError::Interrupted("the restore is incomplete".to_owned()));
         }
         self.position += 1;
-        let slot = Slot::of(&key);
+        let slot = self.whole.routing_slot(db, Slot::of(&key));
+        let target = self.selection.target_of(db);
+        let target_slot = self.writer.router.routing_slot(target.into(), Slot::of(&key));
         let is_stray = !self.slots.contains(slot);
         if is_stray
             && !(self.stray_slots.contains(slot) && self.strays.remove(&fingerprint(db, &key)))
@@ -137,11 +148,9 @@ impl<'a> Pass<'a> {
             None => self.counts.expired += 1,
             Some(_) if !self.selection.has_database(db) => self.counts.other_databases += 1,
             Some(_) if is_stray && !self.selection.strays => self.counts.strays += 1,
-            Some(_) if self.is_written(slot) => {}
+            Some(_) if self.is_written(target_slot) => {}
             Some(value) => {
-                self.select(
-                    self.selection.database.map_or(db, |_| self.selection.target_database),
-                )?;
+                self.select(target)?;
                 self.queue(key, value, expiry)?;
                 self.record_checkpoints();
             }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::offsets::Lineage;
 use crate::base::error::with_causes;
 use crate::base::{NodeId, SlotSet};
+use crate::cluster::placement::Placement;
 use crate::tools::client::{
     Address, Health, Info, Poll, STALL_LIMIT, ToolError, Topology, wait_for,
 };
@@ -75,6 +76,10 @@ impl Target {
         })
     }
 
+    pub(super) fn placement(&self) -> Placement {
+        self.primaries.values().map(Info::placement).max_by_key(|it| it.version).unwrap_or_default()
+    }
+
     /// Whether all primaries have answered INFO.
     pub(super) fn has_info(&self) -> bool {
         self.primaries.values().all(|it| !it.text("run_id").is_empty())
@@ -97,6 +102,7 @@ impl Target {
                 .any(|it| it.id == now.id && it.config_epoch != now.config_epoch)
         });
         has_new_epoch
+            || !self.placement().has_same_moves(&earlier.placement())
             || shards.len() != earlier_shards.len()
             || shards.iter().any(|slots| !earlier_shards.contains(slots))
             || self

@@ -386,6 +386,7 @@ impl Fleet {
         self.check_departure(node);
         match step {
             _ if reply.is_err() => {}
+            Step::Found => self.world.placements.forget(),
             Step::GiveUp { slots } => self.record_give_up(node, slots),
             Step::RestartEmpty { voters, .. } => self.record_restart(node, voters),
             _ => {}

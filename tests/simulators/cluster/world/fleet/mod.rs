@@ -406,6 +406,8 @@ impl Fleet {
             functions: self.functions.get(&store.data.lineage()).copied().unwrap_or(0),
             ..Local::default()
         };
-        Status::of(self.world.machine(node), local, self.world.local_now(node))
+        let status = Status::of(self.world.machine(node), local, self.world.local_now(node));
+        let placement_version = status.placement_version.filter(|_| !self.world.nodes[node].is_old);
+        Status { placement_version, ..status }
     }
 }
